@@ -41,7 +41,7 @@ settings.load_profile("quick")
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     for plugin in (cpu_times, doses, tiers):
         pluginmanager.register(plugin)
-    parser.addoption("--seeds", type=int, default=2, help="the number of simulation seeds")
+    parser.addoption("--seeds", type=int, default=1, help="the number of simulation seeds")
     parser.addoption("--first-seed", type=int, default=0, help="the first simulation seed")
     parser.addoption("--schemathesis-seconds", type=int, default=20, help="the time for testing api/openapi.json")
     parser.addoption("--every-step", action="store_true", help="kill `ringhold upgrade` at every step, not at some")

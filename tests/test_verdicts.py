@@ -13,6 +13,8 @@ from support import nodes, polling
 from support.nodes import node_processes, running_nodes, wait_until
 from support.polling import STARVED_BELOW, Starved, share_of_a_core
 
+pytestmark = pytest.mark.long
+
 TESTS = Path(__file__).parent
 
 CONFTEST = f"""

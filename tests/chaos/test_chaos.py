@@ -10,6 +10,8 @@ from chaos.network import why_unavailable
 from simulation.checkers.history import History, Read
 from support.skips import skip_without
 
+pytestmark = pytest.mark.exhaustive
+
 FAULTS = ("cut-grpc", "silence-raft", "isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
 SECONDS = "2"
 STRANGERS_S = "10"

@@ -64,6 +64,7 @@ ANOMALIES = {
 """Each has a wrong history, and a right one that differs from it as little as possible."""
 
 
+@pytest.mark.exhaustive
 def test_porcupine_rejects_each_anomaly_and_nothing_else():
     """The model knows atomicity, isolation and real time, and that an unknown outcome has its effect at most once."""
     histories = {name: [OPENING, *wrong] for name, (wrong, _) in ANOMALIES.items()}

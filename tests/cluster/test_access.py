@@ -29,6 +29,8 @@ from ringhold.api.proto.ringhold.v1 import (
 )
 from ringhold.node.server.methods import METHODS
 
+pytestmark = pytest.mark.long
+
 SERVICES = {
     service.full_name: service
     for module in (

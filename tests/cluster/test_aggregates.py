@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from ringhold import Client, Set
 from ringhold.node.cli.app import main
+
+pytestmark = pytest.mark.long
 
 
 def test_the_command_prints_exact_numbers_in_each_format(shared_one, capsys):

@@ -2,9 +2,12 @@
 
 from collections.abc import Sequence
 
+import pytest
 from support.nodes import NodeProcess, wait_until
 
 from ringhold import Client, Delete, Get, Record, Set
+
+pytestmark = pytest.mark.long
 
 COUNT = 300
 

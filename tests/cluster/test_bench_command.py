@@ -9,6 +9,8 @@ from support.terminal import CTRL_C, on_terminal
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 SMALL = ("--records", "20", "--value-bytes", "10")
 
 

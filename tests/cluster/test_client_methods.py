@@ -28,6 +28,8 @@ from ringhold import (
     Touch,
 )
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 GUIDES = (
     "records",
@@ -147,7 +149,6 @@ def test_an_update_meets_other_writers(shared_three: Sequence[NodeProcess]) -> N
         assert [(each.key, each.value) for each in view.scan()] == [(b"k", new)]
 
 
-@pytest.mark.long
 def test_an_update_that_always_conflicts_ends(shared_three: Sequence[NodeProcess]) -> None:
     """Its function writes the key itself."""
     with Client(shared_three[0].grpc) as client, pytest.raises(ConditionNotMet):

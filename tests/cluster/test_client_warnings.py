@@ -10,6 +10,8 @@ from support.nodes import run_ringhold
 from ringhold import AnyOf, AsyncClient, Between, Client, Conflict, Index, Set
 from ringhold.api.client._core.retry_state import draw_request_id
 
+pytestmark = pytest.mark.long
+
 PREFIX = "warned/"
 
 

@@ -10,6 +10,8 @@ from support.ports import free_ports
 from ringhold import Client
 from ringhold.node.datadir.cluster_secret import create_cluster_secret, read_cluster_secrets
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def two(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:

@@ -14,6 +14,8 @@ from support.nodes import NodeProcess
 
 from ringhold import AsyncClient, Client, ClientConfig, InvalidRequest, KeyNotFound, Record, RingholdError
 
+pytestmark = pytest.mark.long
+
 CALLERS = 200
 CALLERS_APART = 50
 """Concurrent callers with separate calls.
@@ -105,7 +107,6 @@ async def caller(client: AsyncClient, number: int, family: bytes, turns: int) ->
     return outcomes
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("turns", [3, pytest.param(TURNS, marks=pytest.mark.exhaustive)])
 async def test_shared_calls_give_the_results_of_separate_calls(
     coalescing: AsyncClient, apart: AsyncClient, shared_three: Sequence[NodeProcess], turns: int

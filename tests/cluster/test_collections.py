@@ -31,6 +31,8 @@ from ringhold import (
     Set,
 )
 
+pytestmark = pytest.mark.long
+
 MAY = date(2026, 5, 1)
 JUNE = date(2026, 6, 1)
 

@@ -14,6 +14,8 @@ from support.ports import free_ports
 from ringhold import Client
 from ringhold.ring.node import process_name
 
+pytestmark = pytest.mark.exhaustive
+
 
 @dataclass
 class Container(NodeProcess):

@@ -9,6 +9,8 @@ import pytest
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "conduit"
 PASSWORD = "open sesame"
 

@@ -51,6 +51,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
         assert "Traceback" not in node.output
 
 
+@pytest.mark.long
 def test_only_browsers_are_led_to_the_console(served: Served) -> None:
     """Other callers get the JSON of `/`. Each answer of the console has the protective headers."""
     stranger, root = PlainBrowser(served.node.http), served.browser()
@@ -165,6 +166,7 @@ def test_markup_and_controls_stay_text(served: Served) -> None:
     assert [each.text for each in pages if b"<script>alert" in each.body or each.status >= 500] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "value",
     [b"", b"\na\n", b"a\r\nb", b"a\r\nb\n", bytes(range(256)) * 4_096, b"<\n" + b"x" * (MIB - 2)],
@@ -350,6 +352,7 @@ def test_indented_json_may_be_larger_than_a_value(served: Served) -> None:
     served.client.delete("j/large")
 
 
+@pytest.mark.long
 def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
     """A scan ends its page after some MiB, and the reader should not have to click through those."""
     for number in range(40):
@@ -359,6 +362,7 @@ def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
     assert re.findall(r"rare/(\d+)", shown) == ["39"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("request_line", "fields", "message"),
     [
@@ -392,6 +396,7 @@ def test_wrong_input_is_explained(served: Served, request_line: str, fields: str
     assert message in re.search(r'id="error".*', answer.body.decode())[0]
 
 
+@pytest.mark.long
 def test_with_tls_the_cookie_is_secure(tmp_path: Path) -> None:
     """A node with TLS and without users needs no session."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--cluster", "c"])

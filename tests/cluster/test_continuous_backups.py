@@ -33,6 +33,8 @@ from ringhold.api.backup.continuous.moments import LATEST_MS, time_text
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
 
+pytestmark = pytest.mark.long
+
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
 FIXTURE = Path(__file__).resolve().parents[1] / "releases" / "fixtures" / "points-format-1"
 
@@ -135,7 +137,6 @@ def test_a_standby_follows_and_is_promoted(pair):
         target.set("name/9", '{"name": "a"}')
 
 
-@pytest.mark.long
 def test_bad_files_are_named_before_anything_changes(pair):
     """Damaged, missing and foreign ones. A standby gets past them with the next backup."""
     pair.copy()
@@ -167,7 +168,6 @@ def test_bad_files_are_named_before_anything_changes(pair):
     pair.copy()
 
 
-@pytest.mark.long
 def test_an_archiver_that_is_too_late_reports_the_gap(pair):
     """It makes an increment, with which the standby compares its records. A second archiver takes over."""
     first = pair.copy()
@@ -192,7 +192,6 @@ def test_an_archiver_that_is_too_late_reports_the_gap(pair):
     assert any("there is a gap" in each for each in pair.notes)
 
 
-@pytest.mark.long
 def test_a_point_that_takes_longer_than_the_lease_leaves_no_gap(pair, monkeypatch):
     """As the first one after a backup of hours. What is written meanwhile is in the next point."""
     first = pair.copy()
@@ -215,7 +214,6 @@ def test_a_point_that_takes_longer_than_the_lease_leaves_no_gap(pair, monkeypatc
     assert pair.copy().journal == first.journal
 
 
-@pytest.mark.long
 def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     """After an interruption it needs the destination. It can go back to before a mistake."""
     good = pair.copy()
@@ -229,7 +227,6 @@ def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     assert_same_records(before, pair.target)
 
 
-@pytest.mark.long
 def test_users_follow_the_source(pair, monkeypatch, capsysbinary):
     """A deleted user loses the standby too, whose own administrator stays."""
     old, new = pair.nodes
@@ -261,7 +258,6 @@ def test_users_follow_the_source(pair, monkeypatch, capsysbinary):
                 other.exists("empty")
 
 
-@pytest.mark.long
 def test_mistakes_change_nothing(pair):
     """A standby in the wrong cluster, a time without a zone, and a freeze without an archiver."""
     source, destination = pair.source, pair.destination
@@ -287,7 +283,6 @@ def test_mistakes_change_nothing(pair):
     assert source.delete("empty")
 
 
-@pytest.mark.long
 def test_a_promotion_is_never_undone(pair):
     """Not even if the promoted cluster is frozen, and its former source has begun another journal."""
     pair.copy()
@@ -300,7 +295,6 @@ def test_a_promotion_is_never_undone(pair):
         pair.apply(overwrite=True)
 
 
-@pytest.mark.long
 def test_a_promotion_hides_no_loss(pair, monkeypatch):
     """A later backup than the last point, a restore into the source, and an index that the standby has lost."""
     first = pair.copy()
@@ -327,7 +321,6 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     assert "indexes differ from the source" in problem
 
 
-@pytest.mark.long
 def test_a_standby_takes_all_that_its_source_has_taken(pair):
     """Past a damaged backup, beyond its own quota, and with more new unique values than one write can have."""
     for field in "ab":
@@ -344,7 +337,6 @@ def test_a_standby_takes_all_that_its_source_has_taken(pair):
     pair.copy()
 
 
-@pytest.mark.long
 def test_failing_archivers_use_up_nothing(pair, monkeypatch):
     """Neither the journals of the cluster with new keys, nor the intervals of one with a destination that fails."""
     for number in range(5):
@@ -366,7 +358,6 @@ def test_failing_archivers_use_up_nothing(pair, monkeypatch):
     assert pair.point().previous == last.name
 
 
-@pytest.mark.long
 def test_a_lock_outlasts_a_short_freeze(pair):
     calls = pair.source.admin.backups
     with pair.source.lock("job", ttl=9) as lock:
@@ -376,7 +367,6 @@ def test_a_lock_outlasts_a_short_freeze(pair):
         wait_until(lambda: pair.source.get(lock.key).ttl_s > 7, "the lock is renewed")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_whole", [True, False])
 def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
     """Only the exact time of its last point gives up the later writes."""
@@ -400,7 +390,6 @@ def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
     assert not pair.target.exists("later")
 
 
-@pytest.mark.long
 def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
     pair.point()
     flip_bit(pair.folder / backup.create_backup(pair.source, pair.destination).id / "inventory")
@@ -408,7 +397,6 @@ def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
     assert any("looking for an earlier backup" in each for each in pair.notes)
 
 
-@pytest.mark.long
 def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, monkeypatch):
     pair.copy()
     pair.source.drop_index("by_age")
@@ -426,7 +414,6 @@ def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, mon
     assert [(each.name, each.unique) for each in pair.target.list_indexes()] == [("by_age", True)]
 
 
-@pytest.mark.long
 def test_going_back_revives_no_user(pair, admins):
     """Also after a late --no-users and a second freeze. The caller can't be deleted, so its token is named."""
     old, new = admins
@@ -447,7 +434,6 @@ def test_going_back_revives_no_user(pair, admins):
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
 
 
-@pytest.mark.long
 def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
     old, new = admins
     old.admin.create_user("leaver", roles=["admin"])
@@ -465,7 +451,6 @@ def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
     assert sum(each.startswith("warning: this cluster keeps user leaver,") for each in back.notes) == 2
 
 
-@pytest.mark.long
 def test_problems_beyond_the_limit_are_counted(pair, admins):
     old, new = admins
     users = [f"user{number:02}" for number in range(standby.PROBLEMS_MAX + 3)]
@@ -479,7 +464,6 @@ def test_problems_beyond_the_limit_are_counted(pair, admins):
     assert rest == "3 more users, tokens or indexes differ"
 
 
-@pytest.mark.long
 def test_a_freeze_ends_a_patch_by_filter(pair):
     """Its refusals are stored, so a token would only repeat them."""
     calls = pair.source.admin.backups
@@ -489,7 +473,6 @@ def test_a_freeze_ends_a_patch_by_filter(pair):
     assert raised.value.resume_token is None
 
 
-@pytest.mark.long
 def test_a_promotion_takes_a_point_that_the_standby_begins_just_before_it(pair, monkeypatch):
     pair.copy()
     take_over = promoting.take_over
@@ -505,7 +488,6 @@ def test_a_promotion_takes_a_point_that_the_standby_begins_just_before_it(pair, 
     pair.assert_equal()
 
 
-@pytest.mark.long
 def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
     root = pair.source.admin.create_user("root", roles=["admin"])
     with Client(pair.nodes[0].grpc, token=root, timeout=60) as pair.source:
@@ -525,7 +507,6 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
             assert pair.point().created_ms == backup.freeze_cluster(source, pair.destination, wait_s=0)
 
 
-@pytest.mark.long
 def test_going_back_keeps_the_users_that_never_moved(pair, admins):
     old, new = admins
     old.admin.create_user("shop")
@@ -541,7 +522,6 @@ def test_going_back_keeps_the_users_that_never_moved(pair, admins):
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root", "shop"}
 
 
-@pytest.mark.long
 def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
     pair.copy()
     pair.source.create_index("by_id", prefix="user/", fields=["id"])
@@ -558,7 +538,6 @@ def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
     pair.assert_equal()
 
 
-@pytest.mark.long
 def test_a_time_between_two_points_goes_back_unless_it_is_in_a_gap(pair):
     pair.point()
     backup.stop_following(pair.source, pair.destination)
@@ -574,7 +553,6 @@ def test_a_time_between_two_points_goes_back_unless_it_is_in_a_gap(pair):
     assert (pair.target.exists("early"), pair.target.exists("late")) == (True, False)
 
 
-@pytest.mark.long
 def test_no_freeze_during_a_rebuild(pair, monkeypatch):
     """A real rebuild could end before the freeze."""
     pair.point()
@@ -586,7 +564,6 @@ def test_no_freeze_during_a_rebuild(pair, monkeypatch):
     assert pair.source.delete("empty")
 
 
-@pytest.mark.long
 def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
     monkeypatch.setattr(following, "FROZEN_EVERY_S_MAX", 0.2)
     pair.point()
@@ -616,7 +593,6 @@ def take_over_after_a_move(pair, monkeypatch, key):
         return newest, pair.point()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("key", [KEY, backup.BackupKey(b"n" * 32)], ids=["same key", "new key"])
 def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeypatch, key):
     newest, _ = take_over_after_a_move(pair, monkeypatch, key)
@@ -629,7 +605,6 @@ def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeyp
     assert [each for each in pair.notes if "warning" in each] == []
 
 
-@pytest.mark.long
 def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeypatch):
     newest, late = take_over_after_a_move(pair, monkeypatch, KEY)
     with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last restore point"):
@@ -643,7 +618,6 @@ def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeyp
     assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)
 
 
-@pytest.mark.long
 def test_the_archiver_of_a_replaced_cluster_stops(pair, monkeypatch):
     """While that is frozen, also one whose supervisor restarts it with --new-cluster."""
     take_over_after_a_move(pair, monkeypatch, KEY)
@@ -661,7 +635,6 @@ def test_the_archiver_of_a_replaced_cluster_stops(pair, monkeypatch):
     assert pair.plan(pair.point()).records == pair.source.count()
 
 
-@pytest.mark.long
 def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(pair, monkeypatch):
     backup.create_backup(pair.source, pair.destination)
     begin_backup = creating.begin_backup
@@ -678,7 +651,6 @@ def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(
     assert backup.list_backups(pair.destination)[-1].id == newest.id
 
 
-@pytest.mark.long
 def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
     """A schedule may still have the old command. A damaged backup is no base either."""
     pair.destination = backup.BackupDestination(pair.folder)
@@ -704,7 +676,6 @@ def stored_state(client):
     ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(3))
 def test_the_first_format_of_points_is_restored(tmp_path, number):
     """Later releases must read these points (P14), so they are never written again."""
@@ -717,13 +688,11 @@ def test_the_first_format_of_points_is_restored(tmp_path, number):
         assert [each.name for each in client.list_indexes()] == ["by_age"]
 
 
-@pytest.mark.long
 def test_the_page_on_following(tmp_path):
     with one_node(tmp_path / "old", 4, "sqlite") as node:
         check_transcript(PAGES / "point-in-time-recovery.md", node, tmp_path)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("partitions", [2, pytest.param(32, marks=pytest.mark.exhaustive)])
 def test_the_runbook_of_a_move(tmp_path, partitions):
     """From sqlite to four times as many partitions on rocksdb, and back. The page starts with 32."""

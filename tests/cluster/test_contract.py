@@ -175,6 +175,7 @@ def add_by_version(client: Client, key: bytes, count: int) -> None:
         count -= 1
 
 
+@pytest.mark.long
 def test_concurrent_changes_of_one_record_are_not_lost(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
     """Clients of two nodes count together, with Increments and with conditional Sets."""
     with (

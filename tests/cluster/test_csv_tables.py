@@ -12,6 +12,8 @@ from ringhold import Client, ConditionNotMet
 from ringhold.api.bulk import FileLayout, ImportEvents, ImportStop, ImportStopped, import_file
 from ringhold.api.cli.views import csv_tables
 
+pytestmark = pytest.mark.long
+
 SCAN = ("--prefix", "t/", "--allow-scan", "-o", "csv")
 NUMBERED = FileLayout(prefix=b"t/", number_rows=True)
 

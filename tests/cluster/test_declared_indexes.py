@@ -11,6 +11,8 @@ from ringhold.api.client._core import page_calls
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
 
+pytestmark = pytest.mark.long
+
 
 def test_an_index_is_built_maintained_and_dropped(shared_three):
     """A build reports bad records, succeeds once they are corrected, and leaves nothing behind when it is dropped."""

@@ -9,6 +9,8 @@ import pytest
 
 from ringhold.api.client import Client
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 DEMO = [sys.executable, "-m", "scripts.demo"]
 END_S_MAX = 120.0
@@ -42,7 +44,6 @@ def test_demo_in_ci() -> None:
     assert output.endswith("stopped\n")
 
 
-@pytest.mark.long
 def test_demo_runs_until_stdin_ends() -> None:
     """The cluster runs until stdin is closed."""
     demo = subprocess.Popen(DEMO, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment(), text=True)

@@ -12,6 +12,8 @@ from support.relay import relay_to
 
 from ringhold import Client, Set, Tls
 
+pytestmark = pytest.mark.exhaustive
+
 ROUND_TRIP_MS = 400
 KEYS = [b"key-%d" % number for number in range(8)]
 

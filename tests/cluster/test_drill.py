@@ -7,7 +7,7 @@ import pytest
 
 from benchmarks.copies import drill
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def run_drill(folder: Path, *flags: str) -> tuple[int, dict]:

@@ -22,6 +22,8 @@ from ringhold.node.server.console.texts import key_text
 from ringhold.ring.access import DESCRIPTION_CHARACTERS_MAX, Token
 from ringhold.ring.topology import QUOTA_PREFIX_BYTES_MAX
 
+pytestmark = pytest.mark.long
+
 LIMITS = Limits()
 HALF_AN_EMOJI = "😀".encode()[:2]
 
@@ -174,18 +176,15 @@ def check_formats(run, *words, code=0):
             assert result.out
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", LISTINGS)
 def test_every_listing_shows_them_in_every_format(run, line):
     check_formats(run, *shlex.split(line))
 
 
-@pytest.mark.long
 def test_the_doctor_warns_of_them_in_every_format(run):
     check_formats(run, "doctor", "cluster", code=1)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("edge", EDGES.values(), ids=EDGES)
 def test_commands_take_them_in_every_format(run, edge):
     key, prefix = os.fsdecode(edge.key), os.fsdecode(edge.prefix)
@@ -198,7 +197,6 @@ def test_commands_take_them_in_every_format(run, edge):
     check_formats(run, "watch", key, "--present", "--limit", "1")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("ending", ["jsonl", "csv", "parquet"])
 def test_every_kind_of_file_takes_them(run, tmp_path, ending):
     result = run("export", str(tmp_path / f"all.{ending}"))

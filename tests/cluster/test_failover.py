@@ -18,6 +18,8 @@ from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import Client, RingholdError
 
+pytestmark = pytest.mark.exhaustive
+
 SETTLE_TIMEOUT_S = 150.0
 PROGRESS_TIMEOUT_S = 120.0
 FAILURES_SHOWN_MAX = 10

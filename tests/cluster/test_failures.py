@@ -31,6 +31,7 @@ def fill(client: Client) -> dict[bytes, bytes]:
     return stored
 
 
+@pytest.mark.long
 def test_a_crash_of_all_nodes_loses_no_write(three: Sequence[NodeProcess]) -> None:
     """After all nodes were killed and restarted, every acknowledged record and its index entries are there (P1)."""
     with client_of(three) as client:
@@ -79,6 +80,7 @@ def test_a_crash_under_load_loses_no_write(three: Sequence[NodeProcess]) -> None
         assert {key: client.get(key).value for key in acknowledged} == acknowledged
 
 
+@pytest.mark.long
 def test_all_operations_succeed_without_one_node(three: Sequence[NodeProcess]) -> None:
     """Without one of three nodes all operations succeed, and the node catches up after its restart (P6)."""
     with client_of(three) as client:
@@ -130,6 +132,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         assert {key: client.get(key).value for key in stored} == stored
 
 
+@pytest.mark.long
 def test_sigterm_drains_and_exits_with_0(three: Sequence[NodeProcess]) -> None:
     """A node stops with exit code 0, whether others are running or not."""
     with client_of(three) as client:
@@ -138,6 +141,7 @@ def test_sigterm_drains_and_exits_with_0(three: Sequence[NodeProcess]) -> None:
     assert all("stopped" in node.output for node in three)
 
 
+@pytest.mark.long
 def test_a_data_folder_in_use_is_refused(tmp_path: Path) -> None:
     """The data folder is locked, and the error names the process that uses it."""
     (node,) = node_processes(tmp_path, 1)
@@ -151,6 +155,7 @@ def test_a_data_folder_in_use_is_refused(tmp_path: Path) -> None:
         assert "Traceback" not in second.output
 
 
+@pytest.mark.long
 def test_an_occupied_port_is_named(tmp_path: Path) -> None:
     """The error names the port, for gRPC and for HTTP."""
     (node,) = node_processes(tmp_path, 1)
@@ -166,6 +171,7 @@ def test_an_occupied_port_is_named(tmp_path: Path) -> None:
             assert "in use" in second.output
 
 
+@pytest.mark.long
 def test_a_folder_of_another_cluster_or_engine_is_refused(tmp_path: Path) -> None:
     """A data folder can't be used with another cluster name or engine."""
     (node,) = node_processes(tmp_path, 1)
@@ -181,6 +187,7 @@ def test_a_folder_of_another_cluster_or_engine_is_refused(tmp_path: Path) -> Non
         assert belongs in node.output
 
 
+@pytest.mark.long
 def test_an_unknown_engine_is_a_usage_error(tmp_path: Path) -> None:
     """The error lists the available engines."""
     (node,) = node_processes(tmp_path, 1, ["--engine", "leveldb"])
@@ -190,6 +197,7 @@ def test_an_unknown_engine_is_a_usage_error(tmp_path: Path) -> None:
     assert "rocksdb" in node.output
 
 
+@pytest.mark.long
 def test_clusters_of_the_same_name_do_not_merge(tmp_path: Path) -> None:
     """Two clusters with the same name don't merge if their addresses are mixed up (P10)."""
     first, second = (node_processes(tmp_path / name, 1)[0] for name in ("a", "b"))
@@ -201,6 +209,7 @@ def test_clusters_of_the_same_name_do_not_merge(tmp_path: Path) -> None:
         assert len(client.admin.topology().nodes) == 1
 
 
+@pytest.mark.long
 def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """A joining node is a gateway for all keys at once, and soon part of the topology."""
     grpc, http = free_ports(2)
@@ -218,6 +227,7 @@ def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_p
             assert set(states.values()) == {"NORMAL"}
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_a_full_disk_stops_the_node_and_loses_no_write(tmp_path: Path) -> None:
     """Without a reserve, a full disk stops the node.
@@ -244,6 +254,7 @@ def test_a_full_disk_stops_the_node_and_loses_no_write(tmp_path: Path) -> None:
             assert {key: client.get(key).value for key in acknowledged} == acknowledged
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_below_the_disk_reserve_only_sets_are_refused(tmp_path: Path) -> None:
     """Below the reserve, a single node refuses Sets but accepts reads and Deletes.
@@ -272,6 +283,7 @@ def test_below_the_disk_reserve_only_sets_are_refused(tmp_path: Path) -> None:
             assert node.is_ready()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
@@ -297,6 +309,7 @@ def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
             client.set(b"new", b"")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_a_node_with_a_full_disk_transfers_its_leaderships(tmp_path: Path) -> None:
     """The node transfers its leaderships and takes them back when there is space. No Set fails (P6)."""
@@ -328,6 +341,7 @@ def partitions_led_by(client: Client, name: str) -> set[int]:
     return {number for number, partition in enumerate(topology.partitions) if partition.leader == name}
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_a_read_only_folder_is_refused(tmp_path: Path) -> None:
     """A node with a read-only data folder stops with a clear error."""

@@ -13,6 +13,8 @@ from support.command_line import runner_for
 
 from ringhold import Client, Index, InvalidRequest, ModelMismatch
 
+pytestmark = pytest.mark.long
+
 NAMES = ("Ann", "anna", "José", "Joe", "İz", "Bob\n", "")
 
 

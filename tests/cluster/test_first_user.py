@@ -15,6 +15,8 @@ from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.peers.raft_websocket import RAFT_PATH
 
+pytestmark = pytest.mark.long
+
 
 def refusal_without_token(node: NodeProcess) -> str:
     """The reason why a stale read is refused; empty if it is served."""
@@ -44,7 +46,6 @@ def miss_first_user(nodes: list[NodeProcess], relays: list[Relay]) -> None:
         wait_until(lambda: refusal_without_token(late) == "UNAUTHENTICATED", "it has the rules")
 
 
-@pytest.mark.long
 async def test_a_node_that_has_missed_the_first_user_serves_nobody(tmp_path: Path) -> None:
     """Until it has the rules. The nodes reach the HTTP ports through relays, which then pass only heartbeats."""
     nodes = node_processes(tmp_path, 3)

@@ -9,6 +9,8 @@ from ringhold import AccessDenied, Client
 from ringhold.node.process.first_users import read_first_users
 from ringhold.node.process.startup import StartupError
 
+pytestmark = pytest.mark.long
+
 ADMIN, METRICS = "a" * 32, "m" * 32
 
 
@@ -37,7 +39,6 @@ def test_unusable_files_are_named(tmp_path: Path, tokens: dict[str, str], proble
     assert ADMIN not in str(raised.value)
 
 
-@pytest.mark.long
 def test_users_are_created_only_in_a_cluster_without_any(tmp_path: Path) -> None:
     """Each has only its right. A restart with other files changes nothing."""
     folder = write_tokens(tmp_path / "users", {"admin": ADMIN, "metrics": METRICS})

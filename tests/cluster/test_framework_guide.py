@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "django-and-celery.md"
 SETTINGS, DJANGO, CELERY = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
 
@@ -27,7 +29,6 @@ def check_output(program, node, folder):
     assert done.stdout.splitlines() == re.findall(r"print\(.*  # (.*)", program)
 
 
-@pytest.mark.long
 def test_django(shared_one, tmp_path):
     """With these settings, the program prints what its comments say."""
     setup = "from django.conf import settings\n"
@@ -35,7 +36,6 @@ def test_django(shared_one, tmp_path):
     check_output(SETTINGS + setup + DJANGO, shared_one, tmp_path)
 
 
-@pytest.mark.long
 def test_celery(shared_one, tmp_path):
     """With a broker in memory, the chord has the result that the comment says."""
     assert CELERY.count("amqp://") == 1

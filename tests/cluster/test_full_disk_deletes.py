@@ -12,6 +12,8 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.node.datadir.disk_space import reserve_in_bytes
 from ringhold.node.storage.opening import ENGINES
 
+pytestmark = pytest.mark.long
+
 DEVICE_MIB = 100
 TTL_S = 8
 RESERVE_BYTES = reserve_in_bytes(None, DEVICE_MIB * MIB)
@@ -32,7 +34,6 @@ def store(client: Client, prefix: str, ttl: float | None = None) -> list[str]:
     return keys
 
 
-@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 @pytest.mark.parametrize("engine", ENGINES)
 def test_deletions_work_with_the_default_reserve_of_a_small_disk(tmp_path: Path, engine: str) -> None:

@@ -2,9 +2,12 @@
 
 from pathlib import Path
 
+import pytest
 from support.nodes import node_processes, running_nodes
 
 from ringhold import Client
+
+pytestmark = pytest.mark.long
 
 
 def test_both_grpc_servers_in_one_cluster(tmp_path: Path) -> None:

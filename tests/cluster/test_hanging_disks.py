@@ -12,6 +12,8 @@ from support.skips import skip_without
 
 from ringhold import Client, Set
 
+pytestmark = pytest.mark.exhaustive
+
 KEYS = [f"key-{number}" for number in range(40)]
 
 

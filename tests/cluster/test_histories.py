@@ -9,6 +9,8 @@ from ringhold.api import backup
 from ringhold.api.backup.continuous.following import Archiver
 from ringhold.testing import LocalCluster
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def cluster(tmp_path):
@@ -31,7 +33,6 @@ def plan(client, destination, events=None, **options):
     return backup.plan_restore(client, destination, backup.RestoreOptions(overwrite=True, **options), events)
 
 
-@pytest.mark.long
 def test_points_continue_only_the_backups_of_their_history(tmp_path, cluster, client, destination):
     """The journal survives the return to a copy, and markers, revisions and counts fit the abandoned backup."""
     notes = []
@@ -83,7 +84,6 @@ def test_a_backup_stays_until_its_restore_has_ended(client, destination):
     assert [each.id for each in backup.prunable_backups(destination)] == [old.id]
 
 
-@pytest.mark.long
 def test_a_restore_notices_a_prune_that_ignores_pins(client, destination):
     """Before it deletes, it changes nothing. Afterwards it does not advise to resume."""
 

@@ -17,6 +17,8 @@ from ringhold.gossip.core.wire import decode_answer, encode
 from ringhold.gossip.http import NAME_HEADER, PATH_PREFIX
 from ringhold.ring.node import NodeDescriptor
 
+pytestmark = pytest.mark.long
+
 CLUSTER = "ringhold"
 STRANGER = Member(
     NodeDescriptor("stranger", "stranger", "127.0.0.1:9", "127.0.0.1:9", "host", "", 1), 1, 1, 1, MemberState.LEFT, 0

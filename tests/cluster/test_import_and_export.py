@@ -30,6 +30,8 @@ from ringhold.api.bulk import (
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.cli.app import main
 
+pytestmark = pytest.mark.long
+
 OPERATIONS = [
     Set(b"\xff" * 4 * KIB, random.Random(0).randbytes(MIB), {"n": [bytes([n]) * KIB for n in range(32)]}),
     Set("escaped", b"\0" * MIB),

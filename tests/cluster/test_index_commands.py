@@ -18,6 +18,8 @@ from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.shell.completion import ClusterNames, ShellCompleter
 from ringhold.node.cli.root import PROGRAM
 
+pytestmark = pytest.mark.long
+
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "indexes.md"
 
 
@@ -26,7 +28,6 @@ def run(shared_one, monkeypatch, capsysbinary):
     return runner_for([shared_one.grpc], monkeypatch, capsysbinary)
 
 
-@pytest.mark.long
 def test_the_guide(shared_one, tmp_path):
     """Each command of the page prints what the page says."""
     check_transcript(GUIDE, shared_one, tmp_path)

@@ -11,6 +11,8 @@ from support.nodes import wait_until
 
 from ringhold import ChangeRefused, Client, Conflict, DuplicateValue, InvalidRequest, Set
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def run(shared_one, monkeypatch, capsysbinary):
@@ -87,7 +89,6 @@ def test_health_doctor_and_the_console_show_a_failed_index_and_a_failed_successo
     client.drop_index("a_failed")
 
 
-@pytest.mark.long
 def test_a_rebuild_survives_a_killed_node_and_fails_no_query(three):
     """Each query has all records, by the old field until the switch and by the new one afterwards."""
     records = 600

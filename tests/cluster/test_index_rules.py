@@ -9,6 +9,8 @@ import pytest
 
 from ringhold import AnyOf, Between, ChangeRefused, Client, CompareField, DuplicateValue, InvalidRequest, Set
 
+pytestmark = pytest.mark.long
+
 PREFIX = "ruled/"
 
 

@@ -5,6 +5,8 @@ from pathlib import Path
 import pytest
 from chaos.durability import Tally, durability
 
+pytestmark = pytest.mark.long
+
 ROUNDS = 2
 ROUNDS_LONG = 15
 

@@ -27,6 +27,8 @@ from ringhold import Client, Get, RingholdError, Set
 from ringhold.api.limits import MIB
 from ringhold.ring.node import process_name
 
+pytestmark = pytest.mark.exhaustive
+
 HOSTS, PROCESSES = map(int, os.environ.get("LARGE_CLUSTER", "8x3").split("x"))
 PARTITIONS = 128 if HOSTS * PROCESSES > 20 else 32
 """As docs/operate/deploy.md advises."""

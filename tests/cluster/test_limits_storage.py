@@ -20,6 +20,7 @@ from ringhold.integrations.rate_windows import EXACT_TIMES_MAX, Hit, MovingWindo
 LIMIT = RateLimitItemPerYear(20, 40)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", STRATEGIES)
 async def test_concurrent_callers_get_exactly_the_limit(ringhold_cluster, strategy):
     """Threads and tasks share it. Another key has its own, and clearing gives it back."""
@@ -40,6 +41,7 @@ async def test_concurrent_callers_get_exactly_the_limit(ringhold_cluster, strate
             assert storage.reset() == 2
 
 
+@pytest.mark.long
 def test_a_hit_that_loses_the_race_is_taken_back(ringhold_client):
     """Between its read and its addition another caller takes most of the limit. The rest stays available."""
 
@@ -56,6 +58,7 @@ def test_a_hit_that_loses_the_race_is_taken_back(ringhold_client):
         assert other.acquire_entry("key", 10, 3_600, amount=3)
 
 
+@pytest.mark.long
 def test_a_moving_window_is_small_and_never_grants_too_much():
     """No span of its length has more hits than the limit, and rounding costs few of them."""
     rng, counts, granted_ms, now_ms = random.Random(1), {}, [], 0

@@ -12,6 +12,8 @@ from support.nodes import NodeProcess
 
 from ringhold import Client
 
+pytestmark = pytest.mark.exhaustive
+
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "operate" / "capacity-planning.md"
 PAGE_PORTS = (50051, 50053, 50055)

@@ -17,6 +17,8 @@ from ringhold.api.client._async.waiter import KEY_SUFFIX
 from ringhold.api.client._blocking import recipes as blocking_recipes
 from ringhold.api.client._blocking import waiter as blocking_waiter
 
+pytestmark = pytest.mark.long
+
 TTL_S = 600
 """No test waits for it."""
 
@@ -143,7 +145,6 @@ with Client(sys.argv[1], timeout=60) as client:
 """
 
 
-@pytest.mark.long
 def test_the_lock_of_the_earlier_release_is_excluded(client: Client, shared_one: NodeProcess) -> None:
     """No holder overwrites what another has appended, and the tokens of both releases grow."""
     client.set("mixed tokens", "")

@@ -12,6 +12,8 @@ from pydantic import AliasChoices, BaseModel, Field, HttpUrl, PlainSerializer, c
 
 from ringhold import AsyncClient, Between, ChangeRefused, Client, Index, ModelMismatch, Set
 
+pytestmark = pytest.mark.long
+
 PREFIX = "changed/"
 
 

@@ -27,6 +27,8 @@ from ringhold import (
     ModelMismatch,
 )
 
+pytestmark = pytest.mark.long
+
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 INDEXES = (Index("newest", "user_id", "created"), Index("rest", "state", "price", "home.zip_code", "days"))
 

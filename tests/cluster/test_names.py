@@ -82,6 +82,7 @@ def test_two_names_swap_their_addresses(pods: NamedNodes) -> None:
     check_all_nodes_serve(pods.nodes, b"v")
 
 
+@pytest.mark.exhaustive
 def test_names_are_updated_late(pods: NamedNodes) -> None:
     """The names still have the old addresses at first. The nodes find each other when the names are updated."""
     write_records(pods.nodes, b"v")

@@ -12,6 +12,8 @@ from support.nodes import node_processes, running_nodes
 
 from ringhold import Client
 
+pytestmark = pytest.mark.exhaustive
+
 CONFIGURATION = Path(__file__).with_name("schemathesis.toml")
 PINNED = ("Ringhold-Timeout", "duration")
 

@@ -10,6 +10,8 @@ from support.nodes import NodeProcess
 
 from ringhold import AsyncClient, Between, Client, InvalidRequest, Set, StartsWith
 
+pytestmark = pytest.mark.long
+
 KEYS = [b"%s/%02d" % (space, number) for space in (b"a", b"b") for number in range(12)]
 
 QUERIES: dict[str, Callable[..., Any]] = {

@@ -22,6 +22,8 @@ from ringhold import (
     StartsWith,
 )
 
+pytestmark = pytest.mark.long
+
 OPEN = {"closed": {"$ne": True}}
 OPEN_TEXT = '{"closed":{"$ne":true}}'
 
@@ -140,7 +142,6 @@ def test_each_front_declares_shows_and_changes_a_filter(shared_one, client, user
         refused.value.close()
 
 
-@pytest.mark.long
 def test_a_restore_keeps_the_filter_and_judges_records_by_it(client, users, run, tmp_path):
     """Copies under another prefix are refused only if they would be in the index."""
     backups = str(tmp_path / "backups")

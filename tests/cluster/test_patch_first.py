@@ -4,9 +4,12 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 
+import pytest
 from support.command_line import runner_for
 
 from ringhold import Client, Set
+
+pytestmark = pytest.mark.long
 
 OPEN = {"state": "open"}
 

@@ -10,6 +10,8 @@ from support.command_line import runner_for
 
 from ringhold import AsyncClient, Client, Incomplete, InvalidRequest, ModelMismatch, PartlyPatched, Set, Unavailable
 
+pytestmark = pytest.mark.long
+
 
 async def test_a_view_patches_its_matches_and_names_those_that_refuse(shared_one):
     async with AsyncClient([shared_one.grpc]) as client:

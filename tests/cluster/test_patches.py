@@ -10,6 +10,8 @@ from support.command_line import runner_for
 
 from ringhold import AsyncClient, Client, Get, InvalidRequest, KeyNotFound, Patch
 
+pytestmark = pytest.mark.long
+
 
 def test_a_view_patches_and_indexes_and_watchers_follow(shared_one):
     """Declared entries are derived again, explicit ones stay, and a value that can't be indexed is refused."""

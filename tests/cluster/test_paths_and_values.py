@@ -12,6 +12,8 @@ from support.value_fronts import CommandLine, Grpc, Python, Rest
 
 from ringhold import Client, DuplicateValue
 
+pytestmark = pytest.mark.long
+
 
 class Case(NamedTuple):
     """`steps` has the names and positions of `path`. The stored values `equal` and `twin` both equal the operand."""

@@ -4,8 +4,12 @@ import io
 import json
 import shlex
 
+import pytest
+
 from ringhold import Client, Set
 from ringhold.node.cli.app import main
+
+pytestmark = pytest.mark.long
 
 
 def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monkeypatch):

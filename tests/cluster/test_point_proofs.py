@@ -118,6 +118,7 @@ def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase):
         assert len(states) > 10, "the writers have made no progress"
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("every", ["1s", pytest.param("10s", marks=pytest.mark.exhaustive)])
 def test_a_standby_outlives_its_source(tmp_path, every):
     """It has the last point, although its process and one of its nodes were killed before."""
@@ -153,6 +154,7 @@ def test_a_standby_outlives_its_source(tmp_path, every):
         site.assert_names_are_unique()
 
 
+@pytest.mark.exhaustive
 def test_a_planned_move_loses_nothing(tmp_path):
     """The new cluster has each acknowledged transaction and no refused one, although a node dies at the freeze.
 

@@ -23,6 +23,8 @@ from ringhold import (
     Set,
 )
 
+pytestmark = pytest.mark.long
+
 GRANTS = {
     "ann": (
         *(Grant(right, b"sale/a/") for right in (Right.READ, Right.WRITE, Right.WATCH)),

@@ -8,6 +8,8 @@ import pytest
 from support.ports import free_ports
 from support.transcripts import check_commands
 
+pytestmark = pytest.mark.long
+
 README = Path(__file__).parents[2] / "README.md"
 ENDING = """```console
 $ ringhold status -o plain | grep -c 127.0.0.1
@@ -17,7 +19,6 @@ $ kill %1 %2; wait
 """
 
 
-@pytest.mark.long
 def test_the_quick_start_prints_what_it_says(tmp_path: Path) -> None:
     """The fourth node joins the cluster of the other three."""
     ports = free_ports(8)

@@ -12,6 +12,8 @@ from support.nodes import NodeProcess, wait_until
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 PERMITS = 7
 WORKER = f"""
 import os, signal, sys
@@ -74,7 +76,6 @@ class Workers:
         return self.events("paused")[-1]
 
 
-@pytest.mark.long
 def test_tokens_only_grow(three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """A holder that was paused beyond its TTL knows it, and is fenced. No count is doubled, and no permit added."""
     endpoints = ",".join(node.grpc for node in three)

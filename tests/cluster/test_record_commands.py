@@ -8,6 +8,8 @@ import pytest
 from support.command_line import CommandResult, RunCommand, runner_for
 from support.nodes import NodeProcess, wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def ringhold(

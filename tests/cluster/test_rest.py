@@ -19,6 +19,8 @@ from support.transcripts import check_transcript
 from ringhold import Client, Grant, Right, Role, Tls, User
 from ringhold.node.cli.app import main
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs" / "guide" / "rest.md"
 

@@ -14,6 +14,8 @@ from support.ports import free_ports
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
 CONFIG = """
 daemon off; master_process off; pid pid; events {{}}

@@ -9,6 +9,8 @@ from support.releases import FORMAT_2
 
 from ringhold import Client, CompareField, CompareNumber, Increment, Patch, Role, Set, Unsupported, __version__
 
+pytestmark = pytest.mark.long
+
 
 def ringhold(node, *arguments):
     return run_ringhold(*arguments, "--endpoints", node.grpc)
@@ -23,6 +25,7 @@ def restart_with(cluster, node, release):
     cluster.restart(node)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("engine", "going_back", "pace"),
@@ -72,7 +75,6 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         third.start()
 
 
-@pytest.mark.long
 def test_the_earlier_release_ignores_no_option(tmp_path):
     """Its node refuses what needs feature level 2 on every path, and the client names the cause."""
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "1"])
@@ -100,7 +102,6 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
         assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 
-@pytest.mark.long
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
     with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
@@ -117,7 +118,6 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         assert formats_of([joining]) == [5]
 
 
-@pytest.mark.long
 def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
     """A restarted node has no lease on its rules, and gets one although the leader does not know the request for it."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
@@ -137,7 +137,6 @@ def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
                     assert client.whoami().user == "root"
 
 
-@pytest.mark.long
 def test_records_of_the_earlier_release_get_a_declared_index_after_the_upgrade(tmp_path):
     """Until then, both releases refuse it."""
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])

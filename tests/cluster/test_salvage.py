@@ -8,10 +8,11 @@ from ringhold.node.cli.app import main
 from ringhold.node.storage import keyspace
 from ringhold.testing import LocalCluster
 
+pytestmark = pytest.mark.long
+
 GROUP = 1
 
 
-@pytest.mark.long
 def test_the_records_of_an_only_copy_outlive_its_vote(tmp_path, capsys):
     with LocalCluster(settings={"partitions": 1}, parent_dir=tmp_path) as cluster:
         with cluster.client() as client:

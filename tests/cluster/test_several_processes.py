@@ -20,6 +20,8 @@ from support.releases import FORMAT_3
 from ringhold import Client, ClusterStatus, RingholdError, Tls
 from ringhold.node.process.division import shifted
 
+pytestmark = pytest.mark.long
+
 PROCESSES_MAX = 3
 OPERATIONS = 20
 PROGRESS_TIMEOUT_S = 120.0
@@ -85,7 +87,6 @@ def hosts_of_partitions(client: Client) -> set[str]:
     return {"".join(sorted(host_of[name] for name in each.replicas)) for each in topology.partitions}
 
 
-@pytest.mark.long
 def test_a_machine_is_lost_and_grows(tmp_path: Path) -> None:
     """No request fails while one of three machines is killed, and comes back with one more process."""
     a, b, c = nodes = machines(tmp_path, "abc", 2)

@@ -41,6 +41,8 @@ from ringhold import (
 from ringhold.api.bulk import export_file, import_file
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 4
 MOVE_IT = r"can't change: .* key_for\(new_value, key\) in one transaction"
 
@@ -159,7 +161,6 @@ def test_a_query_with_one_value_asks_one_partition(orders):
         assert orders.explain_query("customer", selection).partitions == PARTITIONS
 
 
-@pytest.mark.long
 def test_a_transaction_of_one_customer_is_one_command(client, shared_one, orders):
     """Also with a second collection. With another customer it is an attempt over partitions."""
     carts = client.collection(make_dataclass("Cart", [("owner", str)]), prefix="carts/", shard_key="owner")
@@ -356,7 +357,6 @@ def test_a_collection_gets_a_shard_key_later(client):
         orders_of(client, "later", "total").ensure_indexes()
 
 
-@pytest.mark.long
 def test_copies_keep_their_shards(client, shared_one, orders, tmp_path, monkeypatch, capsysbinary):
     """Those of an export, and of a backup that is restored under another prefix."""
     before, file = stored(client), BytesIO()
@@ -375,7 +375,6 @@ def test_copies_keep_their_shards(client, shared_one, orders, tmp_path, monkeypa
     assert keys(copies.find("customer", "ann")) == keys(orders.find("customer", "ann")) == [b"{ann}/1", b"{ann}/2"]
 
 
-@pytest.mark.long
 def test_a_user_may_have_one_shard(tmp_path):
     with running_nodes(node_processes(tmp_path, 1, ["--partitions", "4"])) as (node,):
         with Client(node.grpc, timeout=60) as nobody:
@@ -486,7 +485,6 @@ def compare_with_unsharded(client, seed, steps):
     assert seen.total() > seen[1], "no query of all partitions has found a record"
 
 
-@pytest.mark.long
 def test_it_has_the_records_of_a_collection_without_a_shard_key(client):
     compare_with_unsharded(client, seed=0, steps=60)
 

@@ -45,6 +45,7 @@ def shell(node: NodeProcess, state: Path) -> Iterator[Terminal]:
         yield terminal
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("client")
 def test_completion_and_history(shared_one: NodeProcess, tmp_path: Path) -> None:
     """Tab completes each part of a line. The next shell recalls it from a file that only the user can read."""
@@ -74,6 +75,7 @@ def test_completion_and_history(shared_one: NodeProcess, tmp_path: Path) -> None
         terminal.wait_for_end(f"{PROMPT} find city Paris --values -o plain")
 
 
+@pytest.mark.long
 def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_path: Path) -> None:
     """Ctrl-C ends an entry or a command, never the shell. A transaction is one entry. The help fits the screen."""
     transaction = [f"{PROMPT} txn", 'compares> version("{t}") = 0', "compares>", " success> incr {t} 5", " success>"]
@@ -135,6 +137,7 @@ def test_what_is_offered(text: str, offered: list[str], client: Client, monkeypa
     assert [each.text for each in completer.get_completions(Document(text), CompleteEvent())] == offered
 
 
+@pytest.mark.long
 def test_a_pipe_uses_one_connection(ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is no prompt. The options of the shell apply unless a line has its own."""
     connections: list[object] = []
@@ -156,6 +159,7 @@ def test_a_pipe_uses_one_connection(ringhold: RunCommand, monkeypatch: pytest.Mo
     assert len(connections) == 1
 
 
+@pytest.mark.long
 def test_a_pipe_stops_at_the_first_failure(ringhold: RunCommand) -> None:
     """Unless it shall keep going. Even then the lines of a wrong transaction do not run as commands."""
     script = b"txn --frob\n\nincr f 100\n\n\nget nothing\nincr f\n"
@@ -164,6 +168,7 @@ def test_a_pipe_stops_at_the_first_failure(ringhold: RunCommand) -> None:
     assert (ended.code, ended.out, ended.err.count("ringhold: ")) == (3, b"1\n", 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "problem"),
     [

@@ -14,6 +14,8 @@ import pytest
 
 from ringhold import Client, DuplicateValue
 
+pytestmark = pytest.mark.long
+
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "shop"
 
 

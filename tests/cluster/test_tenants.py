@@ -13,6 +13,8 @@ from support.nodes import NodeProcess, node_processes, running_nodes
 from ringhold import Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
 from ringhold.api.cli.views.cluster import outcome_lines
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def node(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:

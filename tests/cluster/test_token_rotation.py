@@ -11,6 +11,8 @@ from ringhold import AccessDenied, AsyncClient, Client, DeleteUser
 from ringhold.api.client._transport import tokens
 from ringhold.api.client._transport.contexts import ConnectionSettings
 
+pytestmark = pytest.mark.long
+
 
 class Rotation:
     """Each token belongs to a new user, and ends when the next one is made."""

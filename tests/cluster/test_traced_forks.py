@@ -11,11 +11,12 @@ from queue import SimpleQueue
 import grpc
 import pytest
 
+pytestmark = pytest.mark.long
+
 PROGRAM = Path(__file__).with_name("programs") / "traced_forks.py"
 SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 
 
-@pytest.mark.long
 def test_forks_during_exports(ringhold_cluster):
     """The fork cancels an export that hangs. The child works, and both processes export afterwards."""
     of_parent = SimpleQueue()

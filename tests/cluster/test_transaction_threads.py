@@ -11,6 +11,8 @@ from support.nodes import node_processes, running_nodes
 
 from ringhold import Client
 
+pytestmark = pytest.mark.long
+
 CALLS = 400
 
 

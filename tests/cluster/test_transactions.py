@@ -38,6 +38,8 @@ from ringhold import (
 )
 from ringhold.api.errors import in_doubt
 
+pytestmark = pytest.mark.long
+
 
 @dataclass
 class Account:

@@ -6,6 +6,8 @@ import pytest
 
 from ringhold import AsyncClient, Client, Index
 
+pytestmark = pytest.mark.long
+
 PREFIX = "truth/"
 
 

@@ -2,9 +2,12 @@
 
 from pathlib import Path
 
+import pytest
 from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client
+
+pytestmark = pytest.mark.long
 
 TTL_S = 3600
 

@@ -8,12 +8,13 @@ import pytest
 from support.ports import free_ports
 from support.transcripts import check_commands
 
+pytestmark = pytest.mark.long
+
 PAGE = Path(__file__).parents[2] / "docs" / "guide" / "tutorial.md"
 FILE = re.compile(r"^```\w+\n(# (\w+\.(?:py|sh))\b.*?)^```", re.DOTALL | re.MULTILINE)
 """A block that has the name of its file in its first line."""
 
 
-@pytest.mark.long
 def test_the_tutorial_prints_what_it_says(tmp_path: Path) -> None:
     """From the first node to a killed one and a restored backup. A warning would be output that the page lacks."""
     ports = free_ports(6)

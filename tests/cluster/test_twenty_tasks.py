@@ -8,10 +8,11 @@ import pytest
 from support.nodes import node_processes, running_nodes
 from support.transcripts import check_transcript
 
+pytestmark = pytest.mark.long
+
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "from-etcd-and-redis.md"
 
 
-@pytest.mark.long
 @pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 def test_twenty_tasks_with_the_command_line_and_curl(tmp_path: Path) -> None:
     """Each command of the page prints what the page says."""

@@ -16,6 +16,8 @@ from support.nodes import node_processes, running_nodes, wait_until
 from ringhold import AsyncClient, ChangeRefused, Client, DuplicateValue, Index, Patch, Set
 from ringhold.api import backup
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def run(shared_one, monkeypatch, capsysbinary):

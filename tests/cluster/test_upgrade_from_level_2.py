@@ -91,6 +91,7 @@ def differences_between_replicas(nodes):
         return [line for group in groups for line in compare_replicas(engines, group)], len(groups)
 
 
+@pytest.mark.exhaustive
 def test_a_mixed_cluster_serves_all_features_and_its_replicas_agree(tmp_path):
     """No transaction fails while nodes are upgraded, and both releases store the same bytes for the same commands."""
     nodes = old_nodes(tmp_path, 3)

@@ -11,6 +11,8 @@ from support.nodes import metrics_of, wait_until
 from ringhold import AsyncClient, Client, ClusterStatus, HealthProblem, QuotaExceeded, Set
 from ringhold.node.cli.doctor.usage import check_usage
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def run(shared_one, monkeypatch, capsysbinary):

@@ -16,6 +16,8 @@ from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("server", ["completion-queue", pytest.param("aio", marks=pytest.mark.long)])
 def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -> None:
@@ -51,7 +53,6 @@ def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -
         assert "Traceback" not in node.output
 
 
-@pytest.mark.long
 async def test_watches_leave_a_node_that_hangs(three: Sequence[NodeProcess]) -> None:
     """Those of both clients."""
 
@@ -75,7 +76,6 @@ async def test_watches_leave_a_node_that_hangs(three: Sequence[NodeProcess]) -> 
                 watch.close()
 
 
-@pytest.mark.long
 def test_a_watch_survives_the_loss_of_all_processes(three: Sequence[NodeProcess]) -> None:
     """So does a token from the middle of a page. Only a watch with a timeout reports the outage."""
     with Client([node.grpc for node in three], timeout=30) as client:

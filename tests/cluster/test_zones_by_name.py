@@ -8,6 +8,8 @@ import pytest
 from ringhold import ChangeRefused, Client, Index, InvalidRequest
 from ringhold.api._internal.indexes.time_zones import TimeZone
 
+pytestmark = pytest.mark.long
+
 ZONE = "Europe/Moscow"
 """It was four hours ahead in 2012. Today's rule says three."""
 

@@ -9,6 +9,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", TARGETS)
 def test_inputs_of_the_fuzzer_are_handled(target: str) -> None:
     """Each input is decoded or refused with a documented error, and so is one of no bytes."""

@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 from ringhold import Index, InvalidRequest
 
 # Drawn calls make this mistake on purpose.
-pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:numbers are stored as text")]
 
 
 @dataclass

@@ -29,12 +29,13 @@ from support.virtual_time import virtual_time
 from ringhold import DuplicateValue, Index, InvalidRequest, ModelMismatch, Set
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.exists is also false")
 @pytest.mark.parametrize(
     ("seeds", "rounds"),
     [
         (range(2, len(SHAPES), 5), 2),
-        pytest.param(range(len(SHAPES)), 3, marks=pytest.mark.long),
+        pytest.param(range(len(SHAPES)), 3, marks=pytest.mark.exhaustive),
         pytest.param(range(len(SHAPES), 6 * len(SHAPES)), 4, marks=pytest.mark.exhaustive),
     ],
     ids=["some", "each type", "many"],
@@ -89,6 +90,7 @@ class Photo(BaseModel):
         return given
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_delete_spares_each_record_whose_object_does_not_match():
     """By its default, by a validator, or by a write that comes between the test and the delete."""
@@ -118,6 +120,7 @@ async def test_a_delete_spares_each_record_whose_object_does_not_match():
             await photos.delete_range(prefix="", filter={"keep": {"$ne": True}})
 
 
+@pytest.mark.long
 @virtual_time
 async def test_indexes_and_pages_serve_a_filter_that_the_client_tests():
     """Also an index that the model does not declare, and a token of version 0.3.0."""
@@ -147,6 +150,7 @@ class Job(BaseModel):
     fee: Annotated[Decimal, PlainSerializer(float)]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_index_serves_a_field_with_a_serializer_as_far_as_that_keeps_the_values():
     async with client_of() as client:
@@ -174,6 +178,7 @@ class Bill:
     took: timedelta = timedelta()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_money_has_its_order_and_times_without_a_zone_match_their_like():
     async with client_of() as client:
@@ -201,6 +206,7 @@ class Member:
     closed: str | None = None
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_warning():
     """A program whose index version 0.3.0 has declared still starts."""
@@ -220,6 +226,7 @@ async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_w
             assert await keys_of(members.query({"login": login, "closed": None})) == b"1"
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_undeclared_index_serves_and_leaves_the_other_conditions_to_the_client():
     """It is preferred to a scan, and `check` lists what it misses."""
@@ -289,6 +296,7 @@ UNINDEXED = (
 )
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
     """Programs for version 0.3.0 had to give what a serializer writes. They keep their records and their indexes."""
@@ -389,6 +397,7 @@ class Fare(BaseModel):
     price: Annotated[Decimal, PlainSerializer(lambda it: f"{it:.2f}")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["price", "price:number"])
 @virtual_time
 async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field):
@@ -406,6 +415,7 @@ async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field)
             await keys_of(fares.query({"line": "a"}, order_by="-price"))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_index_of_texts_orders_times_with_a_warning():
     """Also if the client does not know of the index yet, and begins with a sort that is beyond the limit."""
@@ -424,6 +434,7 @@ async def test_an_index_of_texts_orders_times_with_a_warning():
             token = page.next_page_token
 
 
+@pytest.mark.long
 @virtual_time
 async def test_exists_warns_that_it_includes_none():
     async with client_of() as client:
@@ -450,6 +461,7 @@ class Guest:
     email: str | None = None
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_partial_index_of_version_0_3_serves_if_it_has_all_objects_that_match():
     async with client_of() as client:
@@ -467,6 +479,7 @@ async def test_a_partial_index_of_version_0_3_serves_if_it_has_all_objects_that_
         assert await tickets.count(filter={"closed": {"$exists": False}}) == 2
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_delete_removes_a_record_that_does_not_fit_if_its_tested_fields_are_as_usual():
     async with client_of() as client:
@@ -491,6 +504,7 @@ class Note:
     keep: bool = 1
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_delete_knows_a_descriptor_and_a_number_as_the_default_of_a_bool():
     async with client_of() as client:
@@ -512,6 +526,7 @@ class Shift(BaseModel):
     breaks: tuple[int, ...] = ()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_zone_of_a_call_does_not_replace_that_of_the_stored_times():
     async with client_of() as client:

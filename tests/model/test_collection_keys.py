@@ -25,6 +25,7 @@ async def keys_of(results):
     return [each.key async for each in results]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [[0, -10, 2**70], IDS, ["", "é", "007"]], ids=["int", "UUID", "str"])
 @virtual_time
 async def test_each_call_takes_and_returns_keys_of_the_type(keys):
@@ -155,6 +156,7 @@ async def test_uuids_are_bounds_in_the_order_of_their_values():
         assert await users.delete_range(start=IDS[1]) == 2
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_key_type_is_that_of_the_keys_within_a_shard():
     async with client_of() as client:

@@ -80,6 +80,7 @@ def warning():
     return pytest.warns(UserWarning, match="clocks skip")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("zone", "spelled"),
     [
@@ -105,6 +106,7 @@ async def test_a_skipped_time_is_not_the_one_an_hour_later(zone, spelled):
         assert await keys_of(shifts.scan()) == [0, 1, 2, 4]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("spelled", [lambda it: it, str])
 @virtual_time
 async def test_an_index_selects_no_skipped_time_for_another(spelled):
@@ -119,6 +121,7 @@ async def test_an_index_selects_no_skipped_time_for_another(spelled):
         assert await keys_of(shifts.scan()) == [0, 1]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_orders_and_extremes_warn_while_a_skipped_time_can_change_them():
     async with shifts_at(TIMES[1:3]) as shifts:

@@ -13,6 +13,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Between, Incomplete, Index, Set, Unsupported
 
+pytestmark = pytest.mark.long
+
 ACCOUNTS = 24
 
 

@@ -59,6 +59,7 @@ async def stored(client, key):
     return json.loads((await client.get(key)).value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("extra", ["ignore", "forbid", "allow"])
 @virtual_time
 async def test_each_kind_of_write_stores_the_present_values(extra):
@@ -96,6 +97,7 @@ async def test_each_kind_of_write_stores_the_present_values(extra):
             await posts.patch(1, add={"score": 1})
 
 
+@pytest.mark.long
 @virtual_time
 async def test_filters_orders_and_measures_with_and_without_an_index():
     model = post_model()
@@ -217,6 +219,7 @@ class PlainCart:
     lines: list[Line]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("model", [Cart, PlainCart])
 @virtual_time
 async def test_those_of_nested_models(model):
@@ -241,6 +244,7 @@ def computing(function, kind, **options):
     return type("Thing", (BaseModel,), namespace | {"it": it})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("function", "kind", "problem"),
     [
@@ -261,6 +265,7 @@ async def test_a_value_that_no_index_can_have_refuses_the_write(function, kind, 
         assert [each.field for each in await things.check()] == ["it"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_validator_that_reads_the_stored_value_can_not_change_the_object():
     class Person(BaseModel):
@@ -293,6 +298,7 @@ def holding(kind):
     return type("Box", (BaseModel,), {"__annotations__": {"part": kind}, "__indexes__": (Index("i", "part.total"),)})
 
 
+@pytest.mark.long
 @virtual_time
 async def test_declarations_that_could_not_be_kept_right_are_refused():
     refused = {

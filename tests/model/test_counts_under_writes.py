@@ -14,6 +14,8 @@ from ringhold import Set
 from ringhold.node.gateway.leader.kept_views import KEPT_S_MAX, KeptViews
 from ringhold.node.reading.continued_counts import CountByKey
 
+pytestmark = pytest.mark.long
+
 JOBS = 36
 INEXACT = "below feature level 4"
 WAYS = {

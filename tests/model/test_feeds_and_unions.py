@@ -18,6 +18,8 @@ from ringhold.node.reading import sparse_ranges
 from ringhold.node.storage.memory import MemoryView
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 FOLLOWED = list(range(0, 4_000, 2))
 EITHER = {"$or": [{"a": 1}, {"b": {"$in": [2, 3]}}, {"mail": "7@x"}]}
 DOCUMENTS = {b"r/%02d" % n: {"a": n % 3, "b": [n % 5, n % 4], "mail": f"{n}@x", "at": n * 7 % 40} for n in range(40)}
@@ -72,7 +74,6 @@ async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads, mo
         assert await client.query({"author": {"$in": FOLLOWED}}, prefix="p/").count() == len(newest)
 
 
-@pytest.mark.long
 @virtual_time
 async def test_a_collection_has_a_feed_of_2000_uuids_and_deletes_it():
     @dataclass

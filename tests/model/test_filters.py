@@ -3,10 +3,13 @@
 import json
 import random
 
+import pytest
 from model.filters import MODEL_VOCABULARY, Vocabulary, draw_filter, matches
 from model.worlds import FIELDS, TEXTS
 
 from ringhold.api._internal.filters.parsing import parse_filter
+
+pytestmark = pytest.mark.long
 
 UUID_TEXT = "00112233-4455-6677-8899-aabbccddeeff"
 TYPED_TEXTS = (

@@ -13,6 +13,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch, Set
 
+pytestmark = pytest.mark.long
+
 TAKEN = {"state": "taken"}
 
 

@@ -12,6 +12,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, Set
 
+pytestmark = pytest.mark.long
+
 
 async def check_calls(model, stored, cases):
     async with client_of() as client:

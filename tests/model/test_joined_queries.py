@@ -16,6 +16,8 @@ from ringhold.node.gateway.queries.coverage import Coverage
 
 from .cluster import Cluster, World
 
+pytestmark = pytest.mark.long
+
 TEXTS = ["a", "A", "ab", "", "5", "5.0", "é\u2028\x7f", "2026-01-01", "nobody"]
 VALUES = [*TEXTS, "a\0", 'q"', 5, 0, -1, 1, 77]
 

@@ -15,7 +15,11 @@ from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS
 pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:nothing is found in index")
 
 SEEDS = range(30)
-LONG_SEEDS = range(30, 130)
+SEEDS_BY_TIER = [
+    *SEEDS[:8],
+    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[8:]),
+    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(30, 130)),
+]
 
 LIKELY_SEEDS = {
     "write_passes_a_lock": 146,
@@ -44,13 +48,14 @@ LEFT_OUT = {
 cached_run = cache(run_seed)
 
 
-@pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.long) for seed in LONG_SEEDS)])
+@pytest.mark.parametrize("seed", SEEDS_BY_TIER)
 def test_results_are_those_of_the_model(seed: int) -> None:
     """Each result and error of random calls is one that the manual allows."""
     run = cached_run(seed)
     assert not run.problem, shrunk(run).describe()
 
 
+@pytest.mark.long
 def test_each_method_is_driven_or_left_out_with_a_reason() -> None:
     """A new method needs a call in the model test, or a reason why it has none."""
     served = {name for seed in SEEDS for name in cached_run(seed).served}
@@ -73,7 +78,7 @@ def may_refuse_a_branch_at_first(seed: int) -> bool:
     return has_unique_index and any(Patch in {*map(type, it.then)} & {*map(type, it.otherwise)} for it in transactions)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("bug", LIKELY_SEEDS)
 def test_a_planted_bug_is_found(bug: str) -> None:

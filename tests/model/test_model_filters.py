@@ -109,6 +109,7 @@ def draw_filter(dice, depth=1):
     return draw_filter(dice, depth) if ".0." in path and "null" in json.dumps(operators) else {path: operators}
 
 
+@pytest.mark.long
 def test_a_translated_filter_matches_the_records_whose_objects_match():
     dice = random.Random(1)
     stored = [json.dumps(draw_record(dice)).encode() for _ in range(40)]
@@ -303,6 +304,7 @@ class Ticket:
     is_open: bool = True
 
 
+@pytest.mark.long
 @virtual_time
 async def test_one_value_of_the_shard_key_asks_one_partition():
     async with client_of() as client:

@@ -46,6 +46,7 @@ async def listed(records):
     return [(each.key, each.index) for each in await records.check()]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_check_lists_what_the_filter_of_an_undeclared_index_leaves_out():
     async with client_of() as client:
@@ -58,6 +59,7 @@ async def test_check_lists_what_the_filter_of_an_undeclared_index_leaves_out():
         assert not await listed(offers)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("condition", [{"m": 1}, {"size": 3}], ids=["widened", "plain"])
 @virtual_time
 async def test_a_query_warns_if_only_its_filter_of_0_3_is_served(condition):
@@ -88,6 +90,7 @@ async def test_check_lists_what_the_declared_filter_leaves_out_while_the_index_h
         assert await listed(notes) == [(b"1", "some")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("index", "condition"),
     [
@@ -112,6 +115,7 @@ async def test_an_index_hides_no_record_where_it_cannot_serve(index, condition):
         assert await offers.query(wanted).delete() == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("index", "wanted"),
     [
@@ -130,6 +134,7 @@ async def test_an_index_serves_where_all_branches_allow_it(index, wanted):
         assert await listed(offers) == [(b"1", index.name)]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*Version 0.3.0 has declared it")
 @virtual_time
 async def test_check_lists_a_missed_field_of_a_record_that_only_the_declared_filter_takes():
@@ -146,6 +151,7 @@ async def test_check_lists_a_missed_field_of_a_record_that_only_the_declared_fil
         assert not await listed(offers)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("error", "ignore:.exists is also false")
 @pytest.mark.parametrize("condition", [{"m": 1}, {"size": 3}], ids=["widened", "plain"])
 @pytest.mark.parametrize("change", [lambda it: it.delete(), lambda it: it.patch({"n": 6})], ids=["delete", "patch"])

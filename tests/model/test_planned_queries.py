@@ -20,7 +20,7 @@ from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.indexes.index_values import UntypedText
 
 # Drawn calls make this mistake on purpose.
-pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:numbers are stored as text")]
 
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
 NO_ORDER = ("INDEX_NEEDED", "RECORD_NOT_SORTABLE")
@@ -116,7 +116,7 @@ async def check_seed(seed, seen):
     "seeds",
     [
         range(5),
-        pytest.param(range(5, 20), marks=pytest.mark.long),
+        pytest.param(range(5, 20), marks=pytest.mark.exhaustive),
         pytest.param(range(20, 200), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )

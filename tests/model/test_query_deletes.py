@@ -13,6 +13,8 @@ from support.virtual_time import virtual_time
 from ringhold import InvalidRequest, KeyNotFound, Set
 from ringhold.node.gateway.queries.key_walk import KeyWalk
 
+pytestmark = pytest.mark.long
+
 
 @virtual_time
 async def test_a_record_that_moves_is_deleted_and_one_that_has_stopped_matching_stays():

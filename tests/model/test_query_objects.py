@@ -10,6 +10,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, PartlyPatched
 
+pytestmark = pytest.mark.long
+
 TOTAL = {"total": {"$sum": "rank"}}
 OPEN = {"state": "open"}
 

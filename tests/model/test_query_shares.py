@@ -10,6 +10,8 @@ from support.virtual_time import virtual_time
 from ringhold import Set
 from ringhold.node.gateway.queries.routes import RouteCounts
 
+pytestmark = pytest.mark.long
+
 USERS = 30
 QUERIES = [
     {"filter": {"town": 1}},

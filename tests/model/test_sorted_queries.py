@@ -22,6 +22,8 @@ from ringhold.node.gateway.queries import query_pages
 from ringhold.node.gateway.queries.planner import Planner
 from ringhold.node.gateway.queries.plans import KnownCatalog
 
+pytestmark = pytest.mark.long
+
 VALUES = (None, "", "a", "a\x00", "ab", False, True, -1, 0, 2.5, 10, [], [1, 7], ["a", None], [[3], 11])
 SMALL_PAGES = {"page_examined_max": 2, "page_bytes_max": 300, "page_items_max": 200}
 

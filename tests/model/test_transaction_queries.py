@@ -22,6 +22,8 @@ from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 ATTIC = "attic"
 NEIGHBOR = next(
     name for name in map(str, count()) if partition_of(name.encode(), PARTITIONS) == partition_of(b"attic", PARTITIONS)

@@ -25,6 +25,7 @@ async def stored(view):
     return {each.key: each.value for each in await view.get_many(["item", "order", "sold"]) if each}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "write"),
     [

@@ -7,6 +7,8 @@ import pytest
 from power.disk import O_CREAT, O_TRUNC, Content, Disk, Names, UnrecordedChange
 from power.recording import Entry, Kind
 
+pytestmark = pytest.mark.long
+
 FILE = 3
 FOLDER = 4
 

@@ -91,6 +91,7 @@ def test_many_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
     assert report.failures == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", ENGINES)
 @pytest.mark.parametrize("power_cuts", [IgnoredFileSyncs, IgnoredFolderSyncs])
 def test_a_sync_left_out_is_found(kind: str, power_cuts: type[PowerCuts], library: Path, tmp_path: Path) -> None:

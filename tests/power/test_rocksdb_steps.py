@@ -12,6 +12,8 @@ from support.engine_writer import batch_number
 from ringhold.node.storage.rocksdb.engine import RocksdbEngine
 from ringhold.node.storage.rocksdb.options import RocksdbConfig
 
+pytestmark = pytest.mark.long
+
 STEPS = 20
 WRITES_PER_STEP_MAX = 30
 

@@ -28,6 +28,8 @@ from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavail
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 4
 MUTATIONS = (kv_pb2.SetRequest, kv_pb2.DeleteRequest, kv_pb2.IncrementRequest)
 TOPOLOGY = cluster_pb2.TopologyResponse(

@@ -1,10 +1,13 @@
 """Compound index values sort like their tuples."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold import decode_index_value, encode_index_value
 from ringhold.api._internal.indexes.index_values import COMPOUND, join_fields, split_fields
+
+pytestmark = pytest.mark.long
 
 FIELDS = st.lists(st.sampled_from([0, 1, 2, 0xFD, 0xFF]), max_size=3).map(bytes)
 TUPLES = st.builds(lambda first, rest: [first, *rest], FIELDS, st.lists(st.none() | FIELDS, max_size=3))

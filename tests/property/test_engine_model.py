@@ -16,6 +16,8 @@ from ringhold.node.storage.engine import Engine, EngineView, Reader, Row, WriteB
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 
+pytestmark = pytest.mark.long
+
 KEYS = st.binary(max_size=2)
 
 

@@ -32,6 +32,8 @@ from ringhold.node.replication.pending import Applied, NotLeader
 from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.statemachine.encoding import decode_outcome
 
+pytestmark = pytest.mark.long
+
 GROUP = 1
 FAULTY = "n3"
 SHORT_LOGS = GroupsConfig(

@@ -1,5 +1,6 @@
 """Strangers that send any valid gossip requests to a running cluster, but can't answer at the address of a node."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.gossip import CoreNetwork, member
@@ -13,6 +14,8 @@ from ringhold.gossip.core.member import (
     MemberUpdate,
 )
 from ringhold.gossip.core.messages import Digest, Ping, PingReq, Push, PushPull, Request
+
+pytestmark = pytest.mark.long
 
 NODES = [f"n{number:02}" for number in range(3)]
 ADDRESSES = [member(node_id).node.http_address for node_id in NODES]

@@ -3,12 +3,15 @@
 from dataclasses import replace
 from functools import reduce
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.gossip import member
 
 from ringhold.gossip.core.member import Member, MemberState, MemberUpdate, as_remembered, as_reported, merge_members
 from ringhold.gossip.core.table import MemberTable
+
+pytestmark = pytest.mark.long
 
 views = st.builds(
     member,

@@ -11,6 +11,8 @@ from ringhold.gossip.config import DIGESTS_MAX, UPDATES_MAX, GossipConfig
 from ringhold.gossip.core.events import TopologyAdopted
 from ringhold.gossip.core.member import MemberState
 
+pytestmark = pytest.mark.long
+
 SEED = "n00.example:50052"
 seeds = st.integers(0, 2**32)
 few = settings(max_examples=12, deadline=None, derandomize=True)

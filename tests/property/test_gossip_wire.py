@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.gossip import member
@@ -11,6 +12,8 @@ from support.gossip import member
 from ringhold.gossip.core.member import COUNT_MAX, GENERATION_MAX, MemberState, MemberUpdate
 from ringhold.gossip.core.messages import Ack, Digest, Message, Ping, PingReq, PingReqAck, Push, PushPull, PushPullAck
 from ringhold.gossip.core.wire import ROUTES, WireError, decode_answer, decode_request, encode
+
+pytestmark = pytest.mark.long
 
 UPDATES = (MemberUpdate(member("b")), MemberUpdate(member("c", state=MemberState.SUSPECT), "b"))
 MESSAGES: tuple[Message, ...] = (

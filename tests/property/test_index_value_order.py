@@ -36,6 +36,7 @@ def near(numbers: st.SearchStrategy[Any]) -> st.SearchStrategy[tuple[Any, Any]]:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("values", VALUES, ids=str)
 def test_the_order_of_the_bytes_is_that_of_the_values(values: st.SearchStrategy[Any]) -> None:
     """Of any two values of one type. Equal values have equal bytes."""
@@ -58,6 +59,7 @@ def compared(one: Any, other: Any) -> int:
     return int(one > other) - int(one < other)
 
 
+@pytest.mark.long
 @given(
     st.one_of(ints, decimals, st.text(), st.booleans(), st.dates(), st.datetimes(timezones=st.just(UTC)), st.uuids())
 )

@@ -31,6 +31,7 @@ def outcome_of(decode, text):
         return None
 
 
+@pytest.mark.long
 @given(OBJECTS, st.integers(0, 100), st.sampled_from(["", "", "", *',"{}[]\\']), st.integers(1, 12))
 @example('{"a":1}', 6, ",", 1)
 @example('{"a":1}', 1, ",", 1)

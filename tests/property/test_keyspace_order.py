@@ -1,11 +1,14 @@
 """Stored keys sort like the tuples that they encode, and can be decoded."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.stored_keys import GROUP_MAX
 
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds, Kind
+
+pytestmark = pytest.mark.long
 
 tricky = st.lists(
     st.sampled_from([b"\x00", b"\x01", b"\xff", b"\x00\xff", b"\x00\x01", b":", b"_idx:", b"a"]), max_size=5

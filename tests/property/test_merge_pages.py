@@ -1,5 +1,6 @@
 """Paging through an index on several nodes returns every match once, in order."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
@@ -13,6 +14,8 @@ from ringhold.node.statemachine.query_spec import (
 )
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds
+
+pytestmark = pytest.mark.long
 
 GROUPS = 6
 CHECKSUM = b"checksum"

@@ -3,6 +3,7 @@
 import asyncio
 from typing import Any
 
+import pytest
 from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import step_command
 from hypothesis import given, settings
@@ -19,6 +20,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Request,
 )
 from ringhold.node.statemachine.operations import Command
+
+pytestmark = pytest.mark.long
 
 GROUPS = st.integers(0, 4) | st.just(2**32 - 1)
 LIMITS = st.sampled_from([0, 1, 1_000, 2**32 - 1])

@@ -10,6 +10,8 @@ from support.raft_node import Node
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
 from ringhold.node.raft.states import LogBounds
 
+pytestmark = pytest.mark.long
+
 SEEDS_QUICK = 100
 SEEDS_LONG = 2_000
 FAULTS_S = 3.0

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, cast
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.raft_replica import Harness, entry, harness, initial_configuration
@@ -12,6 +13,8 @@ from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, GONE, KINDS, RESPONSE_KINDS, SNAPSHOT_OFFER
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.validation import InvalidMessage
+
+pytestmark = pytest.mark.long
 
 NODES = ("n2", "n3", "stranger")
 NUMBERS = st.integers(0, 8) | st.sampled_from([2**32, 2**62 - 1, 2**62, 2**63 - 1, 2**64 - 1])

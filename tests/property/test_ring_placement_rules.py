@@ -6,6 +6,7 @@ from fractions import Fraction
 from itertools import combinations
 from math import ceil
 
+import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
@@ -14,6 +15,8 @@ from ringhold.ring.placement import place
 from ringhold.ring.shares import ReplicaDivision, fair_shares
 from ringhold.ring.spread import SpreadRules
 from ringhold.ring.topology import NodeRecord, Targets
+
+pytestmark = pytest.mark.long
 
 FACTORS = st.integers(1, 5)
 

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,8 @@ from ringhold.ring.topology import (
     Targets,
     Topology,
 )
+
+pytestmark = pytest.mark.long
 
 TEXTS = st.text(st.characters(min_codepoint=32, max_codepoint=126), min_size=1, max_size=20)
 ADDRESSES = st.builds("{}:{}".format, st.text("az09.-", min_size=1, max_size=20), st.integers(1, 65_535))

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
@@ -16,6 +17,8 @@ from ringhold.node.statemachine.query_spec import (
 )
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds
+
+pytestmark = pytest.mark.long
 
 GROUPS = 6
 NODES = ((0, 3), (1, 4, 5), (2,))

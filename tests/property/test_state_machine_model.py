@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.rows import DictEngine, apply, command_of, delete_of, increment_of, resolve_of, set_of
@@ -39,6 +40,8 @@ from ringhold.node.statemachine.records import RecordStateMachine, record_bytes
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.keyspace import Kind
+
+pytestmark = pytest.mark.long
 
 GROUP = 3
 RECORDS_MAX = 40

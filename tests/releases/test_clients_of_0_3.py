@@ -12,6 +12,8 @@ from ringhold import Client, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup import BackupDestination, create_backup
 
+pytestmark = pytest.mark.long
+
 LATER_INDEXES = {
     "position": {"fields": ["laps.0"]},
     "zone": {"fields": ["at:datetime:zone=Europe/Berlin"]},
@@ -19,7 +21,6 @@ LATER_INDEXES = {
 }
 
 
-@pytest.mark.long
 def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
     """Its commands back up what it has declared. They refuse what only a later client can declare, and say why."""
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
@@ -56,7 +57,6 @@ def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
             client.drop_index(name)
 
 
-@pytest.mark.long
 def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_path):
     """The points have no gap, and only a command that understands the index restores them."""
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
@@ -101,7 +101,6 @@ def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_p
         assert [(each.fields, each.unique, each.rules) for each in client.list_indexes()] == [(("laps.0",), True, 3)]
 
 
-@pytest.mark.long
 def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
     """It reads no positions, so it would not notice that two records of the backup have the same first lap.
 
@@ -142,7 +141,6 @@ def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
         assert [each.value for each in client.scan()] == [b'{"laps": [1]}'] * 2
 
 
-@pytest.mark.long
 def test_a_restore_of_0_3_deletes_nothing_if_an_index_reads_positions_since_its_plan(tmp_path):
     """It is shown the same definition before and after the rebuild, so it takes its plan for valid."""
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
@@ -167,7 +165,6 @@ def test_a_restore_of_0_3_deletes_nothing_if_an_index_reads_positions_since_its_
         assert "index 'position' has a definition that version 0.3.0" in refused.stderr
 
 
-@pytest.mark.long
 def test_a_restore_of_0_2_deletes_nothing_that_an_index_on_a_position_would_keep_out(tmp_path):
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
 

@@ -6,6 +6,8 @@ from support.releases import FORMAT_3
 
 from ringhold import AccessDenied, Client, Grant, Right, Role
 
+pytestmark = pytest.mark.long
+
 GRANTS = {
     "analyst": "read: index:an_ query:an_",
     "owner": "read:b/ write:b/ index:b_",
@@ -39,7 +41,6 @@ print(index.state.value, list(index.failures))
 """
 
 
-@pytest.mark.long
 def test_a_program_of_release_0_2_keeps_its_indexes_and_its_names(tmp_path):
     """A reader has created a unique index, and a writer has explicit entries under a name of another user."""
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4"])

@@ -8,6 +8,8 @@ from support.releases import FORMAT_3
 
 from ringhold import Client, Conflict, DuplicateValue, Unsupported
 
+pytestmark = pytest.mark.long
+
 CONNECT = """
 import sys
 from ringhold import Client
@@ -31,7 +33,6 @@ print(*(each.key.decode() for each in client.find("by_mail", page_size=1, page_t
 """
 
 
-@pytest.mark.long
 def test_a_unique_index_of_release_0_2_gets_the_records_that_it_has_missed(tmp_path, monkeypatch, capsysbinary):
     """One of them is a duplicate, which the first rebuild names. A page token of that release continues."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "4"])

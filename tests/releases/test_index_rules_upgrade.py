@@ -7,6 +7,8 @@ from support.releases import FORMAT_3
 
 from ringhold import Client, Index
 
+pytestmark = pytest.mark.long
+
 PROGRAM = """
 import sys
 from pydantic import BaseModel
@@ -32,7 +34,6 @@ class Song(BaseModel):
     genre: int = 1
 
 
-@pytest.mark.long
 def test_an_index_keeps_its_rules_until_it_is_rebuilt(tmp_path):
     """Also in a backup. Below feature level 3 a collection declares what 0.2.0 does."""
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4"])

@@ -19,6 +19,8 @@ from ringhold.api.client._core.access import change_access_request
 from ringhold.api.client._core.calls import ResponseReceived
 from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2
 
+pytestmark = pytest.mark.long
+
 LATER = 99
 LATER_RIGHT = Right(f"unknown-{LATER}")
 LATER_DEFINITIONS = {
@@ -115,7 +117,6 @@ def test_the_number_of_a_known_right_gives_that_right():
             Right(text)
 
 
-@pytest.mark.long
 def test_a_later_right_is_carried_through(node, later, tmp_path, monkeypatch, capsysbinary):
     """It is listed, written back, backed up and restored with its prefix. Each request names the release."""
     grant = Grant(LATER_RIGHT, b"a/")
@@ -141,7 +142,6 @@ def test_a_later_right_is_carried_through(node, later, tmp_path, monkeypatch, ca
     assert later.releases == {__version__}
 
 
-@pytest.mark.long
 def test_later_indexes_and_states_are_carried_through(node, later, tmp_path, monkeypatch, capsysbinary):
     """Only what must understand a definition fails, and says to upgrade."""
     run = runner_for([node.grpc], monkeypatch, capsysbinary)

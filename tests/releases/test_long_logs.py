@@ -9,6 +9,8 @@ from support.releases import FORMAT_4
 from ringhold import Client
 from ringhold.node.raft.states import LogBounds
 
+pytestmark = pytest.mark.long
+
 
 def metric(node, name):
     return sum(map(float, re.findall(rf"^ringhold_{name} (.*)", metrics_of(node), re.MULTILINE)))
@@ -21,7 +23,6 @@ def start_as(release, node):
     wait_until(lambda: node.http_status("/health/caught-up") == 200, "the node has caught up")
 
 
-@pytest.mark.long
 def test_the_release_opens_a_long_log_and_catches_up_from_one(tmp_path):
     leader, keeper, absent = nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
     values = {f"key/{number}": bytes([number]) * 100_000 for number in range(100)}

@@ -19,6 +19,8 @@ from surface.__main__ import described_by
 from ringhold import Client, Grant, Right, Role
 from ringhold.api.backup import BackupDestination, create_backup
 
+pytestmark = pytest.mark.long
+
 LEVEL_OF = {FORMAT_1: 0, FORMAT_2: 1, FORMAT_3: 2, FORMAT_4: 3}
 LATER_COMMANDS = (
     "set document '{\"n\": 1}'",
@@ -61,7 +63,6 @@ def recorded_outputs(release):
     return facts.of_kinds(facts.parse((facts.RELEASES / f"{release.commit}.txt").read_text()), "json", "plain")
 
 
-@pytest.mark.long
 @each_release
 def test_a_released_client_with_these_nodes(release, tmp_path):
     """All of its operations work."""
@@ -69,7 +70,6 @@ def test_a_released_client_with_these_nodes(release, tmp_path):
         assert failures(release.python("-P", every_operation.__file__, node.grpc, str(LEVEL_OF[release]))) == {}
 
 
-@pytest.mark.long
 @each_release
 def test_this_client_with_released_nodes(release, tmp_path):
     """What the release has works. Anything else works too, or changes nothing and says to upgrade."""

@@ -12,6 +12,8 @@ from ringhold.node.own_records.saved_tallies import load_tallies
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 
+pytestmark = pytest.mark.long
+
 
 def stored_tallies(node):
     (file,) = node.data_dir.glob("engine/*.sqlite*")
@@ -21,7 +23,6 @@ def stored_tallies(node):
     return load_tallies(copy, pytest.fail).values()
 
 
-@pytest.mark.long
 def test_the_release_finds_no_damage_and_its_writes_are_counted(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4", "--engine", "sqlite"])
     found_with(FORMAT_4, node)

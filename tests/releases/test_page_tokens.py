@@ -12,6 +12,8 @@ from support.releases import FORMAT_4
 from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
 
+pytestmark = pytest.mark.long
+
 RECORDS = 24
 LIMITS = {f"RINGHOLD_LIMITS__PAGE_{name}_MAX": "3" for name in ("ITEMS", "COUNTED", "EXAMINED")}
 ODD = '{"odd": 1}'
@@ -77,7 +79,6 @@ def upgrade(node):
     node.wait_until_ready()
 
 
-@pytest.mark.long
 def test_tokens_pass_between_the_releases(tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.environment = new.environment = LIMITS

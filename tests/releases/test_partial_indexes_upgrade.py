@@ -9,6 +9,8 @@ from ringhold import Client, Unsupported
 from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 
+pytestmark = pytest.mark.long
+
 ENSURING = """
 import dataclasses, sys, ringhold
 
@@ -22,7 +24,6 @@ with ringhold.Client(sys.argv[1:], timeout=60) as client:
 """
 
 
-@pytest.mark.long
 def test_version_0_2_refuses_a_partial_index_in_requests_and_backups(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4"])
     node.release = FORMAT_3

@@ -8,8 +8,9 @@ from ringhold import Client, DuplicateValue, InvalidRequest, Set
 from ringhold.api import backup
 from ringhold.node.cli.app import main
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 def test_a_mistake_is_undone_on_a_node_of_release_0_2(tmp_path):
     (node,) = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
     node.release = FORMAT_3
@@ -32,7 +33,6 @@ def test_a_mistake_is_undone_on_a_node_of_release_0_2(tmp_path):
         assert restore(overwrite=True) == client.count() == client.count_matches("n") == 8
 
 
-@pytest.mark.long
 def test_an_index_of_release_0_2_with_a_reserved_ending_opens_and_is_restored(tmp_path):
     name = "n\x1f#7"
     (node,) = node_processes(tmp_path / "cluster", 1, ["--partitions", "2"])

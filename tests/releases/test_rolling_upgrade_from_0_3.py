@@ -9,6 +9,8 @@ from support.releases import FORMAT_4
 
 from ringhold import Client, InvalidRequest, Set, Unsupported
 
+pytestmark = pytest.mark.long
+
 PREFIX = "{job}/"
 JOBS = range(10, 22)
 SPREAD = "spread/"
@@ -110,7 +112,6 @@ def refused_features(nodes):
     return refused
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_nodes_of_0_3_are_upgraded_one_by_one_and_can_go_back(tmp_path):
     """No operation of the load fails, and its history is linearizable."""

@@ -18,7 +18,8 @@ from ringhold.ring.topology import FEATURE_LEVEL
 
 MONTH_S = 30 * 24 * 3600
 
-SOURCES = pytest.mark.parametrize("source", [unpack_cluster, pytest.param(write_cluster, marks=pytest.mark.long)])
+SOURCES = pytest.mark.parametrize("source", [unpack_cluster, pytest.param(write_cluster, marks=pytest.mark.exhaustive)])
+EACH_ENGINE = pytest.mark.parametrize("engine", ["rocksdb", pytest.param("sqlite", marks=pytest.mark.long)])
 
 
 def with_own_secrets(nodes):
@@ -27,7 +28,7 @@ def with_own_secrets(nodes):
 
 
 @SOURCES
-@pytest.mark.parametrize("engine", ENGINES)
+@EACH_ENGINE
 def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
     """Records are as they were, no version returns, and no request is applied again."""
     cluster = source(tmp_path, 1, engine)
@@ -46,7 +47,7 @@ def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
 
 
 @SOURCES
-@pytest.mark.parametrize("engine", ENGINES)
+@EACH_ENGINE
 def test_format_2_is_served(source, engine, tmp_path):
     """Records, TTLs, typed indexes, users and tokens need no conversion."""
     cluster = source(tmp_path, 2, engine)
@@ -64,7 +65,7 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 
 @SOURCES
-@pytest.mark.parametrize("engine", ENGINES)
+@EACH_ENGINE
 @pytest.mark.parametrize(("version", "stored_level"), [(3, 2), (4, 3), (5, 4)])
 def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
     """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""
@@ -90,6 +91,7 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(version, 
                 assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["serve", "serve with seeds", "dev", "recover"])
 def test_the_refusal_of_format_1_names_the_upgrade(command, tmp_path):
     """It comes before the complaint about the cluster secret, which the upgrade creates."""

@@ -20,6 +20,8 @@ from ringhold.node.server.metrics.activity_totals import activity_totals
 from ringhold.node.server.metrics.observer import EndedRequest, RequestObserver
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 SLOW_S = 0.1
 GET, SET, BATCH = (METHODS[f"{KV}/{name}"] for name in ("Get", "Set", "Batch"))
 

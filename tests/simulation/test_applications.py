@@ -18,6 +18,8 @@ from ringhold.node.statemachine.records import version_of
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 
+pytestmark = pytest.mark.exhaustive
+
 SEEDS_FOR_A_BUG = range(16)
 
 

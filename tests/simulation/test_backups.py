@@ -23,6 +23,8 @@ from ringhold.node.statemachine import instants
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.access import AccessRules
 
+pytestmark = pytest.mark.long
+
 KEYS = [b"k%02d" % number for number in range(24)]
 
 
@@ -59,7 +61,6 @@ async def restore(node, records, revisions=(), overwrite=False):
     return await node.backups.restore(pb2.RestoreRecordsRequest(records=records, overwrite=overwrite), soon(node))
 
 
-@pytest.mark.long
 def test_a_backup_outlasts_a_restore():
     """All checkers pass in the script that exposes the planted bugs of backups (P17)."""
     result = run_mixed(draw_for_backups(0), backup_outlasts_a_restore)

@@ -14,6 +14,8 @@ from ringhold.node.admin.catching_up import PATIENCE_S
 from ringhold.node.admin.cluster_health import HEALTHY
 from ringhold.ring.topology import NodeState
 
+pytestmark = pytest.mark.long
+
 
 def reason(machine: Machine) -> str:
     return machine.node.reason_not_caught_up()
@@ -131,7 +133,6 @@ def test_an_empty_node_waits_until_all_lost_replicas_are_rebuilt() -> None:
     run_without_faults(scenario)
 
 
-@pytest.mark.long
 def test_groups_without_a_majority_keep_no_node_waiting_forever() -> None:
     """After a restart without two of five nodes, the other groups must get clients again."""
 

@@ -19,6 +19,8 @@ from ringhold.node.statemachine.steps import CANDIDATES_MAX
 from ringhold.node.statemachine.unique_entries import UniqueEntries
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 
 @contextmanager
 def claims_are_lost():
@@ -114,7 +116,6 @@ async def test_values_that_move_during_a_scrub_are_no_finding():
         moving.result()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_failure_shared", [False, True], ids=["level 2", "level 3"])
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 12))])
 @virtual_time

@@ -12,6 +12,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.storage import warming
 from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 
+pytestmark = pytest.mark.long
+
 READ_S = 0.001
 KEYS = [b"key:%03d" % number for number in range(160)]
 

@@ -26,6 +26,8 @@ from ringhold.node.statemachine.modes import SLOTS_MAX
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.topology import partition_of_group
 
+pytestmark = pytest.mark.long
+
 KEYS = {group_of(key): key for key in (b"k%d" % number for number in range(100))}
 """One in each group."""
 
@@ -79,7 +81,6 @@ async def reason_of(call):
     return raised.value.reason
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_rivals_share_a_standby_under_faults(seed):
     """Each step has one owner, and no batch is applied after a later step."""

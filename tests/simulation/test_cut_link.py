@@ -9,6 +9,8 @@ from support.virtual_time import pass_time
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 
+pytestmark = pytest.mark.long
+
 RECORDS = 20
 REQUEST_S_MAX = 0.9
 """What a client's attempt of one second leaves to the node."""

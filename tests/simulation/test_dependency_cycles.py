@@ -103,6 +103,7 @@ def random_history(rng: Random) -> list[Transaction]:
     return [*made, Transaction("last", [ListRead(*each) for each in lists.items()], 9, 10, Completion.OK)]
 
 
+@pytest.mark.long
 def test_it_agrees_with_a_search_of_all_orders():
     """Both verdicts occur often."""
     rng, valid = Random(0), 0

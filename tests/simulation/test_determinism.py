@@ -10,33 +10,46 @@ from simulation.workloads.mixed_run import MixedRun, run_mixed
 from simulation.workloads.swarm import FEATURES, LIMITS, Draw
 from simulation.world.simulator import RunResult
 
+pytestmark = pytest.mark.long
+
 SEED = 5
 EXCLUDED_BY_OTHERS = {"first_level", "previous_level", "raised_level", "applications", "watches", "freezes"}
 MOST_FEATURES = frozenset(FEATURES) - EXCLUDED_BY_OTHERS
-DRAW = Draw(SEED, MOST_FEATURES, frozenset(LIMITS), faults_s=4)
+DRAWS = [
+    pytest.param(
+        Draw.only(SEED, "documents", "transactions", "unique_indexes", "moves", faults_s=4), id="few features"
+    ),
+    pytest.param(
+        Draw(SEED, MOST_FEATURES, frozenset(LIMITS), faults_s=4), id="most features", marks=pytest.mark.exhaustive
+    ),
+]
 TESTS = Path(__file__).resolve().parent.parent
 
 
+@pytest.fixture(scope="module", params=DRAWS)
+def draw(request: pytest.FixtureRequest) -> Draw:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def first_run() -> RunResult:
+def first_run(draw: Draw) -> RunResult:
     """A violation would otherwise show as a differing trace, or as the exit status of the other process."""
-    result = run_mixed(DRAW)
+    result = run_mixed(draw)
     assert not result.violations, result.describe()
     return result
 
 
-def digest_in_another_process(hash_seed: str) -> str:
-    command = [sys.executable, "-m", "simulation", "--seeds", "1", "--first", str(SEED), *DRAW.arguments().split()]
+def digest_in_another_process(draw: Draw, hash_seed: str) -> str:
+    command = [sys.executable, "-m", "simulation", "--seeds", "1", "--first", str(SEED), *draw.arguments().split()]
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     run = subprocess.run(command, cwd=TESTS, env=environment, capture_output=True, text=True, check=True)
     return run.stdout.partition("trace ")[2].partition(",")[0]
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
+def test_a_seed_gives_the_same_trace_again(draw: Draw, first_run: RunResult) -> None:
     """The second run finds the caches that the first has filled."""
-    assert run_mixed(DRAW).trace == first_run.trace
+    assert run_mixed(draw).trace == first_run.trace
 
 
 def test_another_seed_gives_another_trace() -> None:
@@ -44,8 +57,7 @@ def test_another_seed_gives_another_trace() -> None:
     assert first.digest != second.digest
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
-def test_the_hash_seed_changes_nothing(first_run: RunResult) -> None:
+def test_the_hash_seed_changes_nothing(draw: Draw, first_run: RunResult) -> None:
     """The trace does not depend on hash(), which differs between processes."""
-    assert digest_in_another_process("1") == first_run.digest
+    assert digest_in_another_process(draw, "1") == first_run.digest

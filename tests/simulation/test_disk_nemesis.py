@@ -4,6 +4,8 @@ import pytest
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
 
+pytestmark = pytest.mark.exhaustive
+
 SEEDS_MAX = 10
 DAMAGES = (
     "bit flips",
@@ -34,7 +36,7 @@ def count_damages(seed: int) -> int:
     return faults
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_one_disk_is_damaged_at_a_time() -> None:
     """At most one of three replicas is damaged at a time, so all guarantees must hold."""
     assert any(count_damages(seed) >= FAULTS_MIN for seed in range(SEEDS_MAX))

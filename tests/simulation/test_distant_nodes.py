@@ -14,6 +14,8 @@ from support.virtual_time import pass_time
 
 from ringhold.node.config import ROUND_TRIP_MS_DEFAULT, ROUND_TRIP_MS_MAX
 
+pytestmark = pytest.mark.long
+
 FACTOR_MAX = ROUND_TRIP_MS_MAX / ROUND_TRIP_MS_DEFAULT
 
 
@@ -51,7 +53,7 @@ def test_a_cluster_serves_at_the_round_trip_of_its_setting(round_trip_ms: int) -
     assert run_scenario(scenario, 0).violations == []
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [0, 1])
 def test_all_guarantees_hold_with_different_settings(seed: int) -> None:
     """Each process has another setting, also after a restart. The nemesis is joined by faults of single carriers."""

@@ -6,6 +6,8 @@ from simulation.workloads.swarm import Draw
 from simulation.world import seams
 from simulation.world.patches import patched
 
+pytestmark = pytest.mark.exhaustive
+
 PAUSE_S = 0.005
 """So that reads, snapshots and faults meet entries that are applied in part."""
 

@@ -13,6 +13,8 @@ from ringhold.node.indexes import builder, coordinator
 from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 UNFIT = b'{"a": {}}'
 
 

@@ -19,6 +19,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.delete_matches import PendingKeys
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 OPEN = '{"state":"open"}'
 WHOLE = {"index": "i", "select": {}}
 

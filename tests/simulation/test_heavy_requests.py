@@ -35,6 +35,8 @@ from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
+pytestmark = pytest.mark.long
+
 ARRAY = json.dumps({"t": [number % 10 for number in range(1_000)]}, separators=(",", ":")).encode()
 ARRAYS_PER_SLICE = SLICE_WORK_MAX // (1_000 * field_values.ELEMENT_WORK_BYTES)
 TAGS = json.dumps({"t": [f"{number:x}" for number in range(128)]}).encode()

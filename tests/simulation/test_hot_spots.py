@@ -19,6 +19,8 @@ from ringhold.node.admin import hot_spots
 from ringhold.node.admin.heavy_hitters import WINDOW_S
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 PARTITION = partition_of(b"{ann}", PARTITIONS)
 
 

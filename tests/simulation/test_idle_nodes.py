@@ -16,6 +16,8 @@ from ringhold.node.replication.replication import Replication
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
+pytestmark = pytest.mark.long
+
 REST_S = REST_ROUNDS * HEARTBEAT_INTERVAL_S
 
 
@@ -47,7 +49,6 @@ async def write(cluster: FaultFreeCluster, gateway: Machine, key: bytes, timeout
     await cluster.run_on(gateway.name, lambda node: node.gateway.mutate(request, gateway.clock.now() + timeout_s))
 
 
-@pytest.mark.long
 def test_a_resting_link_carries_few_heartbeats_and_fails_no_request() -> None:
     """It serves at once. A cut is noticed soon if the link is used, later if not, and isolation as soon as ever."""
 

@@ -13,6 +13,8 @@ from ringhold.node.node import RunningNode
 from ringhold.node.raft.messages import KINDS
 from ringhold.node.raft.validation import InvalidMessage
 
+pytestmark = pytest.mark.long
+
 NUMBERS = ("term", "target_replica", "index", "log_term", "commit", "hint", "replicated_index", "loss_generation")
 FORGED = "message forged"
 
@@ -65,7 +67,7 @@ async def run_with_impostors(simulator: Simulator) -> None:
     await simulator.read_all()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 10))])
 def test_an_impostor_changes_nothing(seed: int) -> None:
     """No request fails, no write is lost, and all nodes keep running and can restart."""
     result = run_scenario(run_with_impostors, seed, stops_at_violation=True)

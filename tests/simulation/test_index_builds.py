@@ -27,6 +27,8 @@ from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
+pytestmark = pytest.mark.long
+
 RECORDS = 60
 X, Y = b'{"a": "x"}', b'{"a": "y"}'
 

@@ -31,6 +31,8 @@ from ringhold.node.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.statemachine.catalog import load_catalog
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 RECORDS = 12
 ALL_X = dict.fromkeys(numbered(RECORDS), "x")
 

@@ -55,6 +55,7 @@ async def seen_by(node, user):
     return [each.definition.name for each in listed.indexes]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_reader_creates_no_index_but_keeps_the_one_that_it_has():
     """Root stands in for release 0.2.0, whose catalog does not say who has created an index."""
@@ -73,6 +74,7 @@ async def test_a_reader_creates_no_index_but_keeps_the_one_that_it_has():
         assert await drop(node, "analyst", "an_a")
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_owner_sees_the_indexes_on_its_keys_and_drops_that_of_a_reader():
     """It drops none that covers the keys of others, and none that only an administrator can have declared."""
@@ -99,6 +101,7 @@ async def test_a_partial_index_needs_the_rights_of_any_other():
                 check_index_creation(owner, create_request(name, prefix, ["a"], filter={"a": 1}))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_one_user_does_not_take_all_definitions(monkeypatch):
     monkeypatch.setattr(rights, "DEFINITIONS_MAX", 32)

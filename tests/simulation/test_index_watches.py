@@ -15,6 +15,8 @@ from ringhold.api.client._core.wire import query_request, watch_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 
 async def build(node, name, fields):
     await create(node, name, fields)

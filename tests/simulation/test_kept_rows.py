@@ -1,5 +1,7 @@
 """A start decides whether it keeps the rows of a replica that it can't open."""
 
+import pytest
+
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, kind_range
@@ -8,6 +10,8 @@ from ringhold.ring.topology import SYSTEM_GROUP
 
 from .world.fault_free import FaultFreeCluster, run_without_faults
 from .world.health import leader_of
+
+pytestmark = pytest.mark.long
 
 GROUP = 1
 

@@ -14,6 +14,8 @@ from ringhold.node.statemachine import history
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL, partition_of_group
 
+pytestmark = pytest.mark.long
+
 HISTORY_BYTES = 16 * KIB
 TAG = next(tag for tag in (b"{%d}" % each for each in range(99)) if partition_of(tag, 8) == partition_of_group(GROUP))
 KEYS = [TAG + b"large/%02d" % number for number in range(12)]

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from simulation.world.machines import PARTITIONS_VARIABLE
 
+pytestmark = pytest.mark.exhaustive
+
 
 @pytest.mark.exhaustive
 @pytest.mark.full_dose

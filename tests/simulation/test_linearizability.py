@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from math import inf
 
+import pytest
 from simulation.checkers.brute_force import any_order_explains
 from simulation.checkers.history import Completion, Mutation, Read
 from simulation.checkers.linearizability import check_key
@@ -63,6 +64,7 @@ def change_an_answer(rng: random.Random, mutations: list[Mutation], reads: list[
         moved.invoked, moved.returned = moved.invoked + 3, moved.returned + 3
 
 
+@pytest.mark.long
 def test_it_agrees_with_the_reference_checker() -> None:
     """On 10,000 small histories the checker agrees with the reference checker."""
     rng = random.Random(7)
@@ -117,6 +119,7 @@ def long_history(rng: random.Random, operations: int) -> History:
     return mutations, reads
 
 
+@pytest.mark.long
 def test_a_long_history_is_checked_quickly() -> None:
     """5,000 operations on one key, hundreds of unknown outcome, take less than a second."""
     mutations, reads = long_history(random.Random(3), LONG_HISTORY)

@@ -11,6 +11,8 @@ from support.virtual_time import pass_time
 
 from ringhold.node.peers.links import HOLD_DOWN_S_MIN
 
+pytestmark = pytest.mark.long
+
 SAMPLE_S = 0.05
 
 
@@ -18,16 +20,15 @@ SAMPLE_S = 0.05
     ("fault", "seed"),
     [
         (LinkFault("gRPC", "both ways"), 0),
-        (LinkFault("WebSocket", "both ways"), 1),
+        pytest.param(LinkFault("WebSocket", "both ways"), 1, marks=pytest.mark.exhaustive),
         (LinkFault("everything", "both ways", (0.7, 0.3)), 0),
-        (LinkFault("WebSocket", "both ways", (1.5, 0.5)), 1),
-        (LinkFault("requests", "outgoing"), 2),
-        (LinkFault("heartbeats", "incoming"), 3),
-        (LinkFault("gossip", "both ways"), 4),
+        pytest.param(LinkFault("WebSocket", "both ways", (1.5, 0.5)), 1, marks=pytest.mark.exhaustive),
+        pytest.param(LinkFault("requests", "outgoing"), 2, marks=pytest.mark.exhaustive),
+        pytest.param(LinkFault("heartbeats", "incoming"), 3, marks=pytest.mark.exhaustive),
+        pytest.param(LinkFault("gossip", "both ways"), 4, marks=pytest.mark.exhaustive),
     ],
     ids=str,
 )
-@pytest.mark.long
 def test_no_call_fails_or_takes_three_seconds(fault: LinkFault, seed: int) -> None:
     """Of any kind, while a carrier of one node fails, and while it recovers."""
     assert run_link_fault((fault, seed)).violations == []

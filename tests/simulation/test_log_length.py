@@ -2,11 +2,14 @@
 
 from contextlib import AbstractContextManager
 
+import pytest
 from simulation.checkers.checker import LOG_LENGTH_MAX, long_logs
 from simulation.world import seams
 from simulation.world.patches import patched
 from simulation.world.scripted import GROUP, KEYS, ScriptedCluster
 from simulation.world.simulator import Simulator, run_scenario
+
+pytestmark = pytest.mark.long
 
 
 def without_compaction() -> AbstractContextManager[object]:

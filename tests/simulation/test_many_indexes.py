@@ -123,6 +123,7 @@ async def test_a_request_pays_only_for_its_own_indexes(monkeypatch, count):
         assert await damage_on(node) == []
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=3).map(lambda raw: bytes(each % 3 for each in raw))), st.lists(st.integers(0, 2)))
 def test_the_table_finds_exactly_the_prefixes_of_a_key(prefixes, key):
     table = PrefixTable((prefix, number) for number, prefix in enumerate(prefixes))

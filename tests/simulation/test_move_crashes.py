@@ -7,6 +7,8 @@ import pytest
 from simulation.workloads.move_crashes import STEPS, Crash, Step, crashes, run_crash, variants, violations_of
 from simulation.world.workers import WorkerPool, processes_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def steps() -> Sequence[Step]:
@@ -49,7 +51,7 @@ def test_a_crash_happens_at_its_step(steps: Sequence[Step]) -> None:
     assert any(crash.machine in line and "crashes;" in line for line in result.trace)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_machine_crashes_at_a_step_of_each_kind(steps: Sequence[Step]) -> None:
     """No acknowledged write is lost, all replicas become healthy, and the join and the decommission complete."""
     first = {step.name: at for at, step in reversed(list(enumerate(steps)))}

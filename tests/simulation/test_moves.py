@@ -20,6 +20,8 @@ from ringhold.node.replication.pending import NotLeader
 from ringhold.node.snapshots import progress
 from ringhold.ring.topology import NodeState
 
+pytestmark = pytest.mark.long
+
 
 def holds(cluster: FaultFreeCluster, group: int, names: set[str]) -> bool:
     """Whether exactly these nodes hold the group."""

@@ -25,6 +25,8 @@ from ringhold.node.raft.configuration import Configuration
 from ringhold.node.raft.replica import Replica
 from ringhold.ring.topology import NodeState
 
+pytestmark = pytest.mark.long
+
 RECORDS = 10
 LONG = pytest.mark.long
 EXHAUSTIVE = pytest.mark.exhaustive

@@ -22,6 +22,8 @@ from ringhold.node.gateway.queries import key_walk
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 KEYS = [b"k%02d" % number for number in range(24)]
 FROM_ZERO = '{"a": {"$gte": 0}}'
 

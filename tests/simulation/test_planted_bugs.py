@@ -4,14 +4,20 @@ import ast
 from pathlib import Path
 
 import pytest
-from simulation.bugs.bug_tests import COPY_VIOLATIONS, FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
+from simulation.bugs.bug_tests import (
+    COPY_VIOLATIONS,
+    FOUND_BY_FEW_SEEDS,
+    FOUND_BY_MORE_SEEDS,
+    RAFT_SCENARIOS,
+    assert_found,
+)
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
 from simulation.world import seams
 from simulation.world.patches import patched
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", sorted(FOUND_BY_FEW_SEEDS))
 def test_a_planted_bug_is_detected(bug: str) -> None:
     """The first few seeds detect the bug."""
@@ -36,7 +42,7 @@ def test_every_planted_bug_has_a_test() -> None:
     assert defined == set(ALL_BUGS)
     assert defined == {
         *FOUND_BY_FEW_SEEDS,
-        *LONG_TESTS_ONLY,
+        *FOUND_BY_MORE_SEEDS,
         *BUG_SCRIPTS,
         *TRANSACTION_SCRIPTS,
         *RAFT_SCENARIOS,

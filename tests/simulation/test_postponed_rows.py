@@ -23,6 +23,8 @@ from ringhold.node.statemachine.contract import load_state
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
+pytestmark = pytest.mark.long
+
 RECORDS = 48
 SLICE_S = 0.02
 

@@ -21,6 +21,8 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.indexes import builder
 
+pytestmark = pytest.mark.long
+
 VALUES = {"a": ["x", "xy", "y", ""], "b": [-1, 0, 2, 10], "c.d": [1, 2, 3], "e:number": ["1", "5", "20"]}
 
 

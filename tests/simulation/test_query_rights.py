@@ -42,6 +42,7 @@ def test_a_plain_count_of_an_index_needs_the_right_to_read_all_keys():
         check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sorted_max", [0, 99])
 @virtual_time
 async def test_counts_and_walks_have_each_readable_record_once_although_it_moves(monkeypatch, sorted_max):
@@ -140,6 +141,7 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
         assert len((await query(request({"secret": 1}), soon(node))).records) == 3
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_union_hides_the_keys_of_each_index_and_needs_the_right_for_each(monkeypatch):
     async with cluster(1) as made:

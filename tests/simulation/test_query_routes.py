@@ -33,6 +33,8 @@ from ringhold.node.storage.keyspace import escape
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
 
+pytestmark = pytest.mark.long
+
 
 def claim_group(text, name="i"):
     return group_of_claim(escape(name.encode()) + escape(text.encode()), PARTITIONS)
@@ -252,7 +254,6 @@ async def test_a_lookup_fails_while_another_partition_builds_the_index(monkeypat
         assert await look_up(node, "x") == ("CLAIM", [key])
 
 
-@pytest.mark.long
 @virtual_time
 async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_different_builds(monkeypatch):
     """One answers that it is ready. The build fails and begins again, and only then do the others answer."""
@@ -292,7 +293,6 @@ async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_differen
         assert await look_up(node, "x") == ("CLAIM", [key])
 
 
-@pytest.mark.long
 @virtual_time
 async def test_a_lookup_finds_a_record_whose_partition_has_switched_to_a_successor(monkeypatch):
     """The partition of the old claim has not heard of the switch, and gets no claim of the new value."""
@@ -318,7 +318,6 @@ async def test_a_lookup_finds_a_record_whose_partition_has_switched_to_a_success
 
 
 @pytest.mark.parametrize("cause", ["level 2", "recovery"])
-@pytest.mark.long
 @virtual_time
 async def test_an_index_that_may_lack_claims_is_asked_in_all_partitions_until_its_rebuild(cause):
     """One that was made before level 3, or in the cluster from which `ringhold recover` has made this one."""
@@ -343,7 +342,6 @@ async def test_an_index_that_may_lack_claims_is_asked_in_all_partitions_until_it
         assert await look_up(node, "x") == ("CLAIM", [b"one"])
 
 
-@pytest.mark.long
 @virtual_time
 async def test_a_lookup_outlasts_the_leader_of_its_claim():
     """It waits for the next one."""

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import closing
 
+import pytest
 from simulation.test_backups import begin, read
 from simulation.test_healing import HealingCluster, run
 from simulation.test_index_builds import found, soon
@@ -21,6 +22,8 @@ from ringhold.node.node import LEADER_WAIT_S_MAX
 from ringhold.node.raft.replica import Replica
 from ringhold.node.replication.pending import NotLeader
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
+
+pytestmark = pytest.mark.long
 
 ALL = (0, 1, 2)
 

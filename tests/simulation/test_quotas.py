@@ -56,6 +56,7 @@ def setting(key, value):
     return {"set": {"key": key, "value": value}}
 
 
+@pytest.mark.long
 @virtual_time
 async def test_every_write_that_grows_a_record_is_refused_and_changes_nothing():
     records = {b"q/text": b"12345", b"q/count": b"9", b"q/json": b'{"a":"xx"}'}
@@ -88,6 +89,7 @@ async def test_every_write_that_grows_a_record_is_refused_and_changes_nothing():
         assert await du(node) == before
 
 
+@pytest.mark.long
 @virtual_time
 async def test_deletes_writes_that_do_not_grow_and_other_prefixes_go_on_also_in_one_command():
     async with cluster() as made:
@@ -111,6 +113,7 @@ async def test_deletes_writes_that_do_not_grow_and_other_prefixes_go_on_also_in_
             assert (await node.gateway.transact(request, soon(node))).succeeded
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_patch_by_query_leaves_the_records_that_would_grow():
     records = {b"q/grows": b'{"n":9}', b"q/stays": b'{"n":1}', b"q/other": b'{"n":-9}', b"free": b'{"n":9}'}
@@ -122,6 +125,7 @@ async def test_a_patch_by_query_leaves_the_records_that_would_grow():
         assert await fields(node, keys=records) == [9, 2, -9, 10]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_refused_write_takes_no_unique_value_and_derived_entries_count():
     async with cluster() as made:
@@ -138,6 +142,7 @@ async def test_a_refused_write_takes_no_unique_value_and_derived_entries_count()
         assert await used(node) == {b"q/": (await du(node, prefix=b"q/")).total_bytes}
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_a_failover():
     """P3. The record is gone by then, so the request would be refused if it were new."""
@@ -157,6 +162,7 @@ async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_
             await value_of(node, key)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_them_again(monkeypatch):
     """Neither after writes nor after a failover. Nested prefixes have a figure each."""
@@ -183,6 +189,7 @@ async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_th
         assert set((await used(node)).values()) == {611}
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_quota_holds_after_a_restart_of_all_nodes_until_it_is_raised_or_removed():
     async with cluster() as made:
@@ -202,6 +209,7 @@ async def test_a_quota_holds_after_a_restart_of_all_nodes_until_it_is_raised_or_
             await limit(made.node(1), b"q/", 0)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_quota_needs_its_right_and_shows_only_to_those_who_may_read_or_limit_all_of_it():
     grants = {"keeper": Grant(Right.QUOTA, b"q/"), "reader": Grant(Right.READ, b"q/a/")}
@@ -219,6 +227,7 @@ async def test_a_quota_needs_its_right_and_shows_only_to_those_who_may_read_or_l
         assert [list(await used(node, user)) for user in grants] == [[b"q/", b"q/a/"], [b"q/a/"]]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_invalid_quotas_are_refused_and_earlier_releases_never_see_one(monkeypatch):
     monkeypatch.setattr(topology, "QUOTAS_MAX", 1)
@@ -246,6 +255,7 @@ async def used_after_boot(machine):
     return (await used(machine.node))[b"q/"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crashes", [False, True])
 @virtual_time
 async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed(monkeypatch, crashes):
@@ -265,6 +275,7 @@ async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed
         assert not made.failures
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_count_continues_after_a_crash(monkeypatch):
     monkeypatch.setattr(tallies, "ROWS_PER_READ", 1)
@@ -299,6 +310,7 @@ async def test_stored_tallies_that_have_missed_a_write_are_void_and_go_with_thei
         await eventually(lambda: not load_tallies(machine.engine, pytest.fail))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_damaged_tally_is_discarded_by_a_start_and_by_a_scrub():
     async with cluster(1) as made:
@@ -316,6 +328,7 @@ async def test_a_damaged_tally_is_discarded_by_a_start_and_by_a_scrub():
         assert await used_after_boot(machine) == 10
 
 
+@pytest.mark.long
 @virtual_time
 async def test_no_build_begins_under_a_full_quota_except_in_a_standby():
     """A program that declares its existing indexes at each start goes on."""
@@ -351,6 +364,7 @@ async def test_no_build_begins_under_a_full_quota_except_in_a_standby():
         await declare("new")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("prefix", "stops_tenant", "stops_operator"),
     [(b"q/", True, True), (b"q/a", True, True), (b"q", True, False), (b"", True, False), (b"r/", False, False)],
@@ -373,6 +387,7 @@ async def build_over_lists(node, prefix, user=""):
     return index
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("user", "prefix"), [("tenant", b"q/"), ("tenant", b"q"), ("root", b"q/")])
 @virtual_time
 async def test_a_build_fails_where_it_uses_up_a_quota_and_can_be_repeated(user, prefix):
@@ -397,6 +412,7 @@ async def test_a_build_fails_where_it_uses_up_a_quota_and_can_be_repeated(user, 
         assert (index.state, index.records_done) == (indexes_pb2.INDEX_STATE_READY, len(LISTS))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_build_skips_no_records_while_those_that_it_fails_at_keep_changing(monkeypatch):
     """P15: replicas ignore these failures, so the index becomes ready."""
@@ -418,6 +434,7 @@ async def test_a_build_skips_no_records_while_those_that_it_fails_at_keep_changi
         assert ((await build_over_lists(node, b"q/")).state, len(left)) == (indexes_pb2.INDEX_STATE_READY, 1)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_standby_builds_beyond_its_quota():
     async with cluster(1) as made:
@@ -429,6 +446,7 @@ async def test_a_standby_builds_beyond_its_quota():
         assert (await build_over_lists(node, b"q/")).state == indexes_pb2.INDEX_STATE_READY
 
 
+@pytest.mark.long
 @virtual_time
 async def test_tallies_are_right_after_a_crash_during_or_after_copies():
     async with cluster() as made:

@@ -1,8 +1,11 @@
 """When a starting node reports that it is ready."""
 
+import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
+
+pytestmark = pytest.mark.long
 
 
 def test_a_node_is_not_ready_before_the_first_heartbeat() -> None:

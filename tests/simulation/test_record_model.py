@@ -33,6 +33,8 @@ from simulation.world.simulator import RunResult
 
 from ringhold.node.statemachine.operations import INCREMENT, TOUCH, ConditionKind
 
+pytestmark = pytest.mark.long
+
 HISTORIES = 1_500
 SECONDS = 3.0
 
@@ -256,7 +258,7 @@ def test_mixed_operations_are_linearizable() -> None:
     assert result.counts["modelled operation"] > 100
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_model_finds_a_planted_bug(bug: str) -> None:
     """By one of the first seeds, and not only by another checker."""

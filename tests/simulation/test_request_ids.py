@@ -15,6 +15,8 @@ from ringhold.api.errors import TRANSIENT_ERRORS, InDoubt
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 
+pytestmark = pytest.mark.long
+
 FAULTS_S = 10
 TIMEOUT_S = 5.0
 
@@ -101,7 +103,7 @@ async def count_under_faults(simulator, rng):
     assert {each.value for each in reads} == {b"1"}
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 5))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 5))])
 def test_each_id_counts_once(seed):
     """Its attempts overlap, and the last comes more than a minute later."""
 

@@ -18,6 +18,8 @@ from ringhold.node.membership.topology_contact import LEASE_S
 from ringhold.ring.access import DeleteAllUsers, DeleteUser, EndSession, RevokeToken, Token, User
 from ringhold.ring.topology import SYSTEM_GROUP
 
+pytestmark = pytest.mark.long
+
 TOKEN = Token(sha256(b"old").digest(), "old")
 USERS = (User("root", ("admin",)), User("old", ("admin",)), TOKEN)
 OLD = Author(user="old", token_id=TOKEN.id)

@@ -15,6 +15,8 @@ from ringhold.node.datadir.disk_space import DiskSpace, FakeDevice
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
 
+pytestmark = pytest.mark.long
+
 RECORDS, KEY_BYTES, ENTRIES = 160, 900, 32
 """0.25 MB of records, with 5 MB of index rows."""
 
@@ -118,7 +120,6 @@ def test_moves_wait_for_room_and_clients_go_on_writing(
     run_without_faults(scenario)
 
 
-@pytest.mark.long
 def test_copies_leave_the_reserve_alone_although_their_estimates_are_far_too_low() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
         await load(cluster)
@@ -137,7 +138,6 @@ def test_copies_leave_the_reserve_alone_although_their_estimates_are_far_too_low
         run_without_faults(scenario)
 
 
-@pytest.mark.long
 def test_a_damaged_replica_is_rebuilt_in_its_own_space() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
         await load(cluster)

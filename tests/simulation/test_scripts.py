@@ -7,6 +7,8 @@ from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import BUG_SCRIPTS, PATH_SCRIPTS
 from simulation.world.scripted import run_script
 
+pytestmark = pytest.mark.long
+
 SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_SCRIPTS.values()])
 
 

@@ -15,6 +15,8 @@ from ringhold.node.scrub import checks, scrubber
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord, Stage
 from ringhold.node.storage.keyspace import Kind
 
+pytestmark = pytest.mark.long
+
 
 async def restarted(made, down_s=0.0):
     (machine,) = made.machines

@@ -16,6 +16,8 @@ from ringhold.node.admin.replica_survey import survey_replicas
 from ringhold.node.replication.events import DiskState
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
+pytestmark = pytest.mark.long
+
 RECORDS = 8
 SLOW_S = (0.3, 0.5)
 
@@ -103,7 +105,6 @@ def test_a_slow_disk_hands_over_its_leaderships_until_it_is_fast() -> None:
     run(scenario, 4)
 
 
-@pytest.mark.long
 def test_a_stalled_node_gets_no_replicas() -> None:
     """A decommission makes it a target, and waits as for a dead node. It can be removed like one."""
 
@@ -125,7 +126,6 @@ def test_a_stalled_node_gets_no_replicas() -> None:
     run(scenario, 5)
 
 
-@pytest.mark.long
 def test_a_group_whose_majority_is_stalled_blocks_healing() -> None:
     """It has a leader, but could commit no move."""
 
@@ -147,7 +147,6 @@ def test_a_group_whose_majority_is_stalled_blocks_healing() -> None:
     run(scenario, 7)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("trouble", ["all disks are slow", "one processor is busy", "one disk is full"])
 def test_other_troubles_make_no_disk_sick(trouble: str) -> None:
     """No leadership and no replica moves (P13)."""
@@ -192,7 +191,6 @@ async def slow_down(cluster: HealingCluster, name: str) -> None:
         await cluster.wait_until(lambda: not cluster.node(name).groups.led_groups)
 
 
-@pytest.mark.long
 def test_a_damaged_leader_hands_over_to_a_slow_disk_if_no_other_is_left() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)
@@ -208,7 +206,6 @@ def test_a_damaged_leader_hands_over_to_a_slow_disk_if_no_other_is_left() -> Non
     run(scenario, 3)
 
 
-@pytest.mark.long
 def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
     """The leader must hand over before it is removed."""
 
@@ -242,7 +239,6 @@ def test_elections_end_although_all_syncs_outlast_their_timeout(sync_s: float) -
     run(scenario, 3)
 
 
-@pytest.mark.long
 def test_a_slow_majority_lets_a_fast_node_lead() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)
@@ -254,7 +250,6 @@ def test_a_slow_majority_lets_a_fast_node_lead() -> None:
     run(scenario, 3)
 
 
-@pytest.mark.long
 def test_a_transfer_waits_for_the_syncs_of_its_target() -> None:
     """The disk of the preferred leader is slower than the timeout, but not ten times as slow as the others."""
 
@@ -274,7 +269,6 @@ def test_a_transfer_waits_for_the_syncs_of_its_target() -> None:
     run(scenario, 3)
 
 
-@pytest.mark.long
 def test_a_slow_leader_does_not_wait_for_a_dead_successor() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)

@@ -8,8 +8,10 @@ from simulation.bugs.searches import draw_for_copies
 from simulation.workloads.mixed_run import run_mixed
 from simulation.world.workers import run_with_bug
 
+pytestmark = pytest.mark.exhaustive
 
-@pytest.mark.long
+
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", COPY_VIOLATIONS)
 def test_a_seed_finds_a_copy_that_does_not_end(bug: str) -> None:
     """The violation names the cause, and without the bug the copy of that seed ends."""

@@ -8,6 +8,8 @@ from simulation.world.machines import SYNC_WAIT_S_MAX, Machine
 from simulation.world.scripted import GROUP, KEYS, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
+pytestmark = pytest.mark.long
+
 FAST_S = (0.0001, 0.0003)
 SLOW_S = (0.02, 0.05)
 

@@ -8,6 +8,8 @@ from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.loop import SimulationLoop
 from support.virtual_time import pass_time
 
+pytestmark = pytest.mark.long
+
 RECORDS = 5
 
 

@@ -13,11 +13,12 @@ from simulation.workloads.transaction_workload import DOCUMENTS, NUMBERS
 
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
 
+pytestmark = pytest.mark.long
+
 SHORT_TESTS = ("decision_forgotten_too_early", "void_claim_taken_without_a_check")
 SCRIPTS = dict.fromkeys(script for script, _ in TRANSACTION_SCRIPTS.values())
 
 
-@pytest.mark.long
 def test_a_restore_of_half_a_transfer_is_noticed():
     """The total is read from the cluster into which the backup was restored."""
     values = dict.fromkeys(NUMBERS, b"100") | dict.fromkeys(DOCUMENTS, b'{"balance": 100}') | {NUMBERS[0]: b"99"}
@@ -25,7 +26,6 @@ def test_a_restore_of_half_a_transfer_is_noticed():
     assert "is restored with the balances [99, 100" in run_restores([Backup([50], records)], 0).violations[0]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 def test_a_script_keeps_all_guarantees(script):
     """Without a planted bug there is no violation."""
@@ -45,7 +45,7 @@ def test_a_script_exposes_a_planted_bug(bug):
     assert re.search(pattern, result.violations[0])
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_party_crashes_at_some_steps(shape):
     """No request of a living client fails, and no key stays locked for more than three seconds."""

@@ -15,6 +15,8 @@ from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.expiry import ROUND_INTERVAL_S
 from ringhold.node.storage.keyspace import row_key
 
+pytestmark = pytest.mark.long
+
 TTL_S = 10
 STEP_S = 0.02
 

@@ -23,6 +23,8 @@ from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnReq
 from ringhold.node.gateway.turns import LEASE_S
 from ringhold.node.runtime.clock import LoopClock
 
+pytestmark = pytest.mark.long
+
 NODES = ("n1", "n2", "n3")
 
 now = LoopClock().now

@@ -18,6 +18,8 @@ from ringhold.node.statemachine.catalog import decode_copy
 from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 
 async def store(node, values, **others):
     """Give each key its value in the field a, or delete it for None."""

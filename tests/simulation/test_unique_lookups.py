@@ -17,6 +17,8 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.node.gateway.leader.local_claims import ROUNDS_MAX, LocalClaims
 from ringhold.node.indexes.claim_collector import ClaimCollector
 
+pytestmark = pytest.mark.long
+
 FIRST = key_outside(claim_group("x"))
 SECOND = key_outside(claim_group("x"), group_of(FIRST))
 

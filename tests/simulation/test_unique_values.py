@@ -23,6 +23,8 @@ from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.queries.unique_values import Draft, Settling
 from ringhold.ring.access import Permissions, Right
 
+pytestmark = pytest.mark.long
+
 EARLY, LATE = sorted([first := key_outside(), key_outside(group_of(first))], key=group_of)
 
 

@@ -23,6 +23,8 @@ from ringhold.node.rebalance.node_admission import NodeAdmission
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 
 async def start(simulator, releases, old=("n1",)):
     releases.choose = lambda machine: OLD_LEVEL if machine.name in old else FEATURE_LEVEL
@@ -127,7 +129,6 @@ async def upgrade_from_level_3(run):
     await run.finish()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.exhaustive)])
 def test_the_features_of_level_3_work_while_the_level_is_raised(seed):
     features = "documents", "patches", "batches", "transactions", "unique_indexes", "filters", "planned_queries"

@@ -18,6 +18,8 @@ from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest
 from ringhold.node.gateway.usage import counting, pages, service, tree
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 
 async def store(node, records, **options):
     sets = [{"set": {"key": key, "value": value, **options}} for key, value in records.items()]

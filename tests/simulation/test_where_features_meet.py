@@ -8,6 +8,8 @@ from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.workloads.mixed_run import MixedRun, run_mixed
 from simulation.workloads.swarm import Draw
 
+pytestmark = pytest.mark.exhaustive
+
 SEEDS_MAX = 400
 """Any change of the product's timing changes what a seed does, so the search goes on until one finds the bug."""
 
@@ -43,7 +45,7 @@ async def until_the_faults(run: MixedRun) -> None:
     await run.finish()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_seed_finds_the_bug_before_any_fault(bug: str) -> None:

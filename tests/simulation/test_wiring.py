@@ -7,6 +7,8 @@ from simulation.world.patches import patched
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
+pytestmark = pytest.mark.long
+
 DIVERGED = "the state of group"
 
 

@@ -7,7 +7,7 @@ SEEDS = (23, 1, 19)
 """They draw few features, so their runs are short."""
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_worker_processes_change_no_result() -> None:
     """The results have the order of the seeds and the digests of local runs. Traces are kept only on request."""
     with WorkerPool(2) as pool:
@@ -17,7 +17,7 @@ def test_worker_processes_change_no_result() -> None:
     assert not any(result.trace for result in results)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_bug_is_planted_in_the_worker_process() -> None:
     """A planted bug affects only the runs that it was planted for."""
     with WorkerPool(2) as pool:

@@ -17,6 +17,8 @@ from ringhold.node.node import LEADER_WAIT_S_MAX, RunningNode
 from ringhold.node.raft.messages import SNAPSHOT_OFFER
 from ringhold.node.raft.validation import InvalidMessage
 
+pytestmark = pytest.mark.long
+
 
 def claim_higher_position(faulty: RunningNode, node_id: str) -> None:
     positions = faulty.membership.reported_positions._by_node

@@ -53,6 +53,7 @@ def warns_once(message):
     assert [each.filename for each in caught] == [__file__]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("program", "key"), [(OLD_PROGRAM, "new"), (MODELS_PROGRAM, "users_new")])
 def test_an_old_program_runs_with_this_library(node, program, key):
     """Each of its warnings points at one of its own lines."""
@@ -67,6 +68,7 @@ def test_an_old_program_runs_with_this_library(node, program, key):
     assert set(places) == {str(program)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("release", "program", "key"), [(FORMAT_1, OLD_PROGRAM, "old"), (FORMAT_3, MODELS_PROGRAM, "users_old")]
 )
@@ -152,6 +154,7 @@ VALUES = """
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("release", "own", "present"),
     [
@@ -178,6 +181,7 @@ def test_pickles_of_a_release_load(release, own, present):
     assert (loaded_config.coalesce, loaded_config.coalesced_wait_s_max, loaded_config.use_proxy) == (False, 4, False)
 
 
+@pytest.mark.long
 def test_pickles_of_models_and_roles_load():
     """Their modules have moved since version 0.3.0."""
     values = "[Index('by_n', 'n'), RecordProblem(b'k', 'n', 'why'), Role('r', (Grant(Right.READ, b'a'),))]"
@@ -214,6 +218,7 @@ def test_change_has_both_meanings():
     assert pickle.loads(pickle.dumps(watched)) == watched != old
 
 
+@pytest.mark.long
 def test_node_keep(command):
     """It is `node recommission`, also after a shared option, and the help does not have it."""
     done = command("node", "-o", "json", "keep", "node-1")
@@ -222,6 +227,7 @@ def test_node_keep(command):
     assert b"keep " not in command("node", "--help").out
 
 
+@pytest.mark.long
 def test_expect_in_each_source(command, monkeypatch, tmp_path):
     """Each is named with what replaces it, and they take precedence over each other as other settings do."""
 
@@ -242,6 +248,7 @@ def test_expect_in_each_source(command, monkeypatch, tmp_path):
     assert b"--expect" not in command("serve", "--help").out
 
 
+@pytest.mark.long
 def test_local_nodes_form_a_cluster_without_a_given_secret(tmp_path):
     """Two form it by `--expect`, and a third joins. The warnings are events of the log."""
     addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
@@ -310,6 +317,7 @@ async def test_fields_of_unhealthy_nodes_have_their_old_names():
     assert list(texts_of(old))[1:] == ['ringhold_reluctant{reason="disk full"} 1.0\n']
 
 
+@pytest.mark.long
 def test_old_metrics_have_the_values_of_the_present_ones(node):
     """And the page lists each pair."""
     families = {family.name: family for family in text_string_to_metric_families(metrics_of(node))}

@@ -1,5 +1,6 @@
 """A new public name is a decision, because every later release has to keep it."""
 
+import pytest
 from surface import facts, public_names
 
 import ringhold
@@ -12,6 +13,7 @@ def differences():
     return new | {f"gone {each}" for each in facts.breaks(listed, present)}
 
 
+@pytest.mark.long
 def test_the_public_names_are_the_listed_ones():
     """Classes, their members, and the arguments of their methods."""
     assert differences() == set(), "give an internal name an underscore; for a public one, run `make public-names`"

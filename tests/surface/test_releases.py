@@ -159,6 +159,7 @@ def test_names_in_stubs(commit, tmp_path):
     assert contracts.lost_stub_names(contracts.write_protos(TEXTS[commit], tmp_path), STUBS) == set()
 
 
+@pytest.mark.long
 @each_release
 def test_output_and_metrics(commit, served):
     """Commands keep their exit codes, JSON keys and plain columns. Metrics keep their names, types and labels."""

@@ -1,6 +1,6 @@
 """Assigns planted bugs to the tests that detect them.
 
-Every bug must appear in `FOUND_BY_FEW_SEEDS`, `LONG_TESTS_ONLY`, `COPY_VIOLATIONS`, `RAFT_SCENARIOS` or a table in
+Every bug must appear in `FOUND_BY_FEW_SEEDS`, `FOUND_BY_MORE_SEEDS`, `COPY_VIOLATIONS`, `RAFT_SCENARIOS` or a table in
 script_tables.py. An error such as `TypeError` is not a detection: it means that the patch no longer fits the code.
 """
 
@@ -57,7 +57,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
 )
 """Bugs that one of the first seeds detects."""
 
-LONG_TESTS_ONLY = frozenset(
+FOUND_BY_MORE_SEEDS = frozenset(
     [
         *(bug.__name__ for bug in (*INDEX_BUGS, *BACKUP_BUGS)),
         "conflicting_entries_kept",

@@ -233,6 +233,7 @@ def test_only_overdue_parts_are_a_problem() -> None:
     ]
 
 
+@pytest.mark.long
 def test_messages_have_a_limited_length() -> None:
     """In a large cluster a message lists the first names and counts the others."""
     known = initial_topology("c", "c1", 4_096, 3, [node_record(f"n{number:03}") for number in range(100)])

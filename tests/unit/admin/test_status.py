@@ -67,6 +67,7 @@ async def test_the_topology_has_the_leaders_and_their_log_times() -> None:
             assert partition.term == cluster.nodes[owner].groups.term(group_of_partition(number)) > 0
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_node_without_connections_names_no_leaders() -> None:
     """It does not pass off as leaders the replicas that it would ask next."""

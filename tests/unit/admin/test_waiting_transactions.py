@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from support.scrapes import samples_of
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -20,6 +21,7 @@ from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_part_is_shown_until_its_home_answers() -> None:
     """So are the requests that wait for its key, but the key is not."""

@@ -25,6 +25,7 @@ def test_packed_values_compare_as_the_values_do():
     assert [unranked(each) for _, each in forms] == values
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "rest", [None, [0.5] * 60, [1] * 60, [[]] * 60], ids=["number", "fractions", "digits", "lists"]
 )

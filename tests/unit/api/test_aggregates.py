@@ -48,6 +48,7 @@ def measured(operator, field, *texts, **options):
     return aggregate([b'{"v": %b}' % each.encode() for each in texts], {"m": {operator: field}}, **options)["m"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_random_aggregates_are_those_of_the_reference(seed):
     """However the records are divided into batches and parts."""

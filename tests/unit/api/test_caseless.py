@@ -28,6 +28,7 @@ texts = st.text(LETTERS + MARKS, max_size=12) | st.text(LETTERS[:2] + MARKS, min
 DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a:caseless"])])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("form", "end", "digest"),
     [
@@ -60,6 +61,7 @@ def test_later_characters_stay_as_they_are():
     assert folded(f"A{later}A") == f"a{later}a"
 
 
+@pytest.mark.long
 @given(texts)
 def test_case_and_form_do_not_count(text):
     """Long runs of marks are sorted as `normalize` does it. A folded value can be sent back in a query."""
@@ -69,6 +71,7 @@ def test_case_and_form_do_not_count(text):
     assert {folded(unicodedata.normalize(form, text)) for form in ("NFC", "NFD")} == {result}
 
 
+@pytest.mark.long
 @given(texts, st.sampled_from(LETTERS.replace("\u0f73", "")), texts)
 def test_a_prefix_stays_one_unless_a_mark_follows_it(prefix, letter, rest):
     assert folded(prefix + letter + rest).startswith(folded(prefix))
@@ -101,6 +104,7 @@ def test_a_text_that_is_too_long_when_folded_is_refused(text, problem):
         DERIVER.entries(b"k", json.dumps({"a": text}).encode())
 
 
+@pytest.mark.long
 @given(texts, texts, st.sampled_from(["$eq", "$ne", "$lt", "$gte", "$prefix", "$in"]), st.sampled_from([0, 2_000]))
 def test_a_filter_compares_folded_texts(text, operand, operator, padding):
     """Also with a field that is longer than any operand."""

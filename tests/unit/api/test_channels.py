@@ -56,6 +56,7 @@ async def test_clients_ignore_a_proxy() -> None:
             assert (await client_of_loop.get("k")).value == b"v"
 
 
+@pytest.mark.long
 async def test_a_client_waits_for_a_distant_node() -> None:
     """At round trips of 800 ms its first connection succeeds."""
     with fake_cluster(1) as cluster:

@@ -77,6 +77,7 @@ async def test_a_single_caller_makes_plain_calls(client: AsyncClient, cluster: F
     assert not cluster.calls_of("Batch")
 
 
+@pytest.mark.long
 async def test_coalescing_can_be_switched_off(cluster: FakeCluster) -> None:
     """Then every operation is a call of its own."""
     async with AsyncClient(cluster.endpoints, timeout=5, config=ClientConfig(coalesce=False)) as client:
@@ -109,6 +110,7 @@ async def test_each_caller_gets_its_own_error(client: AsyncClient) -> None:
     assert removed == 0
 
 
+@pytest.mark.long
 async def test_a_lost_batch_takes_effect_once(client: AsyncClient, cluster: FakeCluster) -> None:
     """Each mutation is retried alone, with its own id and anchor."""
     cluster.faults.append(Fault("Batch", times=3, applied=True))
@@ -204,6 +206,7 @@ async def test_a_record_that_does_not_fit_in_the_response_is_read_alone(
     assert sorted(call.request.key for call in cluster.calls_of("Get")) == sorted(apart)
 
 
+@pytest.mark.long
 async def test_callers_of_stopped_nodes_get_an_error(cluster: FakeCluster) -> None:
     """All of them get it within their deadline."""
     async with AsyncClient(cluster.endpoints, timeout=0.5, config=SHORT) as client:
@@ -215,6 +218,7 @@ async def test_callers_of_stopped_nodes_get_an_error(cluster: FakeCluster) -> No
     assert {each.reason for each in ended if isinstance(each, RingholdError)} <= {"NO_ENDPOINT", "IN_DOUBT"}
 
 
+@pytest.mark.long
 async def test_a_read_observes_earlier_writes(client: AsyncClient) -> None:
     """Also if other operations share its call."""
 

@@ -194,6 +194,7 @@ async def test_a_mutation_on_a_lost_connection_is_repeated(node: Node, connect) 
         await until_direct(client)
 
 
+@pytest.mark.long
 async def test_a_mutation_without_a_response_is_in_doubt(node: Node, connect) -> None:
     """The node learns that the client has gone."""
     async with connect() as client:
@@ -231,6 +232,7 @@ async def test_a_node_that_has_left_gets_no_request(node: Node, connect) -> None
         assert [front for front, _ in node.sets] == ["grpc"]
 
 
+@pytest.mark.long
 async def test_one_thread_has_several_requests_in_flight(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts no other thread for calls that are answered in time."""
     monkeypatch.setattr("ringhold.api.client._blocking.connections.SIDE_BY_SIDE_S_MAX", 60)

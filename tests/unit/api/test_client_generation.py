@@ -19,6 +19,7 @@ def test_keywords_and_names_are_replaced(source: str, expected: str) -> None:
     assert without_async(source) == expected
 
 
+@pytest.mark.long
 def test_a_docstring_about_asyncio_needs_a_blocking_form() -> None:
     """Otherwise the blocking client would explain `await`."""
     source = SOURCE.read_text()

@@ -29,6 +29,7 @@ def loaded_by(program: str) -> set[str]:
     return set(json.loads(done.stdout))
 
 
+@pytest.mark.long
 def test_importing_the_client_loads_little() -> None:
     """It loads no modules that only nodes and the command line need."""
     modules = loaded_by("import ringhold; ringhold.Client")
@@ -38,6 +39,7 @@ def test_importing_the_client_loads_little() -> None:
     assert len(standard) <= STANDARD_MODULES_MAX.get(sys.version_info[:2], len(standard))
 
 
+@pytest.mark.long
 def test_the_thread_that_opens_a_direct_connection_imports_nothing() -> None:
     """A fork would copy the lock of the module, and nobody would release it in the child."""
     program = """
@@ -55,6 +57,7 @@ with socket.socket() as refusing, ringhold.Client("127.0.0.1:1") as client:
     assert loaded_by(program) == set()
 
 
+@pytest.mark.long
 def test_a_dataclass_needs_no_pydantic() -> None:
     """Only a program that has a pydantic model loads it."""
     model = "dataclasses.make_dataclass('A', [('a', int)])"
@@ -62,6 +65,7 @@ def test_a_dataclass_needs_no_pydantic() -> None:
     assert "pydantic" not in loaded_by(f"{program}; a.codec.encode(a.model(1))")
 
 
+@pytest.mark.long
 def test_importing_the_package_does_not_load_grpc() -> None:
     """`python -m ringhold --help` must start fast."""
     for program in ["import ringhold", "import ringhold; ringhold.KeyNotFound"]:
@@ -110,6 +114,7 @@ def test_public_names_have_docstrings() -> None:
     assert [name for name, text in docstrings.items() if not text or text.startswith(f"{name}(")] == []
 
 
+@pytest.mark.long
 def test_dir_lists_the_public_names() -> None:
     """Prompts can complete them before they are loaded."""
     program = "import sys, ringhold; sys.modules.update({f'has {name}': None for name in dir(ringhold)})"

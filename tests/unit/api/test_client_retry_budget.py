@@ -8,6 +8,8 @@ from support.busy_node import BusyNode, Ended, goodput, now, open_loop, reasons,
 from support.client_core import core_with_topology
 from support.virtual_time import pass_time, virtual_time
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("factor", [3, 10])
 @virtual_time

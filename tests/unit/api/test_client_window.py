@@ -90,6 +90,7 @@ async def check_overload(clients, factor):
     assert reasons(await asyncio.gather(*(timed(next(turns).query) for _ in range(3 * CAPACITY)))) == {"OK"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("clients", "factor"), [(1, 3), (32, 3), (1, 10)])
 @virtual_time
 async def test_queries_are_answered_in_each_second_of_an_overload(clients, factor):
@@ -97,6 +98,7 @@ async def test_queries_are_answered_in_each_second_of_an_overload(clients, facto
     await check_overload(clients, factor)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_check_fails_without_the_window(monkeypatch):
     """Then the nodes work on shares of pages that are never completed."""
@@ -105,6 +107,7 @@ async def test_the_check_fails_without_the_window(monkeypatch):
         await check_overload(1, 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("distance_s", [0, 0.3])
 @virtual_time
 async def test_a_fixed_number_of_callers_is_served_at_the_capacity(distance_s):
@@ -120,6 +123,7 @@ async def test_a_fixed_number_of_callers_is_served_at_the_capacity(distance_s):
     assert goodput(ended, 4, 7) >= 0.85 * CAPACITY
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_burst_may_take_most_of_the_timeout():
     """Also if a node refuses something meanwhile."""
@@ -130,6 +134,7 @@ async def test_a_burst_may_take_most_of_the_timeout():
     assert reasons(await burst) == {"OK"}
 
 
+@pytest.mark.long
 @virtual_time
 async def test_callers_that_repeat_refused_calls_dont_keep_the_window_refusing():
     """The overload is over after four seconds."""
@@ -190,6 +195,7 @@ async def test_a_call_does_not_wait_if_it_needs_its_whole_timeout():
     assert {call.timeout_s for call in pages} == {0.25}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("election_s", [0.8, 2.5, 5])
 @virtual_time
 async def test_a_failover_fails_no_query(election_s):
@@ -233,6 +239,7 @@ async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse(
     assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_long_queue_does_not_flood_nodes_that_the_window_has_kept_from_refusing():
     """The burst needs twice its timeout."""

@@ -159,6 +159,7 @@ async def test_a_missing_key_has_a_default(client: Any) -> None:
         await client.exists("")
 
 
+@pytest.mark.long
 async def test_get_many_reads_any_number_of_keys(patient_client: Any, cluster: FakeCluster) -> None:
     """The records are in the order of the keys. No batch is larger than what a node accepts."""
     client, stored = patient_client, [f"k{number}" for number in range(900)]
@@ -276,6 +277,7 @@ def repr_of(shown: Any) -> str:
     return repr(getattr(shown, "_client", getattr(shown, "_results", shown)))
 
 
+@pytest.mark.long
 async def test_every_call_goes_to_the_leader_of_its_key(client: Any, cluster: FakeCluster) -> None:
     """No node has to forward it."""
     keys = [b"k%d" % number for number in range(20)]
@@ -304,6 +306,7 @@ async def test_a_moved_leader_is_found_by_the_epoch(client: Any, cluster: FakeCl
             pass
 
 
+@pytest.mark.long
 async def test_no_call_fails_when_a_node_stops(client: Any, cluster: FakeCluster) -> None:
     """The client uses the other nodes, and the stopped one again after it has returned."""
     keys = [b"k%d" % number for number in range(12)]
@@ -326,6 +329,7 @@ async def test_no_call_fails_when_a_node_stops(client: Any, cluster: FakeCluster
             pass
 
 
+@pytest.mark.long
 async def test_a_leader_without_a_quorum_is_called_once(client: Any, cluster: FakeCluster) -> None:
     """The client asks another node for the new leaders, and does not return to the old one, which names itself."""
     keys = [b"k%d" % number for number in range(30)]
@@ -377,6 +381,7 @@ async def test_the_request_id_of_the_caller_is_used(client: Any, cluster: FakeCl
     assert caught.value.reason == "REQUEST_ID_REUSED"
 
 
+@pytest.mark.long
 async def test_refused_mutations_are_retried_until_the_deadline(client: Any, cluster: FakeCluster) -> None:
     """Then the error is Unavailable."""
     refusal = error_for("NO_QUORUM", "one of three is alive", {"needed": "2", "alive": "1"})
@@ -605,6 +610,7 @@ async def test_segments_are_scanned_at_their_leaders(client: Any, cluster: FakeC
             client.scan(segment=segment)
 
 
+@pytest.mark.long
 def test_a_finished_call_is_freed_without_the_garbage_collector(cluster: FakeCluster) -> None:
     """It holds its request, which may have megabytes."""
     gc.collect()
@@ -770,6 +776,7 @@ async def test_a_closed_client_raises_value_error(client: Any) -> None:
         await client.get("k")
 
 
+@pytest.mark.long
 async def test_concurrent_calls_can_share_one_client(client: Any, cluster: FakeCluster) -> None:
     """From threads and from tasks."""
     await asyncio.gather(*(client.set(f"k{number}", str(number)) for number in range(60)))

@@ -162,6 +162,7 @@ def test_the_search_of_a_list_is_limited_and_can_pause() -> None:
             patched_value(value, Patch("k", **search))
 
 
+@pytest.mark.long
 def test_a_list_edit_finds_what_a_filter_finds() -> None:
     """For each pair of an element and an operand, also within an object."""
     elements = r"""
@@ -179,6 +180,7 @@ def test_a_list_edit_finds_what_a_filter_finds() -> None:
         assert (field_after(stored, "add_missing", [operand]) == stored) == is_equal, (element, operand)
 
 
+@pytest.mark.long
 def test_converting_values_are_limited() -> None:
     """Many of one kind read the list once, but each further kind counts as work."""
     stored = json.dumps(list(range(2_100)))

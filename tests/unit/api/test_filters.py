@@ -103,6 +103,7 @@ def test_unusual_json_is_read(value):
     assert matches({"a": {"$gt": 1}}, value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("beside", [None, float("nan")])
 def test_a_long_array_is_tested_in_small_steps(beside):
     """No step between two pauses decodes or compares the whole array (P8)."""
@@ -191,6 +192,7 @@ def test_a_long_integer_counts_as_much_work(written):
         assert sum(test({"a": field})) > 40_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("odd", [None, float("inf"), "\ud800"])
 def test_a_long_array_is_decoded_in_parts_to_the_same_elements(odd):
     small = [1, 2.5, 'a,"]\\', [[], {"b": [1, 2]}], odd] * 3_000

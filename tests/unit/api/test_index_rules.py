@@ -129,6 +129,7 @@ def test_a_wrong_field_is_refused_for_a_new_index(field, message):
         new_definition(indexes_pb2.IndexDefinition(name="i", fields=[field]), feature_level=3)
 
 
+@pytest.mark.long
 @given(st.text("a.:[]0$*", min_size=1, max_size=6))
 def test_an_escaped_name_finds_its_member(name):
     """Also one that looks like JSONPath."""
@@ -144,6 +145,7 @@ def holding(**members):
     return one | st.lists(one | LEAVES, max_size=3)
 
 
+@pytest.mark.long
 @given(
     st.fixed_dictionaries({"a": holding(x=LEAVES, y=LEAVES, b=holding(x=LEAVES, y=LEAVES)), "c": LEAVES}),
     st.lists(
@@ -164,6 +166,7 @@ def test_the_entries_are_those_of_the_unwound_document(document, fields):
         assert set(found) == {row if len(row) > 1 else row[0] for row in rows}
 
 
+@pytest.mark.long
 @given(
     st.dictionaries(TEXTS, TEXTS | st.floats(), max_size=3), st.integers(0, 40), st.sampled_from([b"", b"NaN", b"\\"])
 )
@@ -178,6 +181,7 @@ def test_what_python_writes_is_read_and_patched_without_loss(document, at, typo)
     assert json.dumps(json.loads(patched)) == json.dumps(document | {"m": "\0nan", "s\0": 1})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "rule"),
     [

@@ -76,6 +76,7 @@ def added(target, names, number):
     return {**target, names[0]: added(target.get(names[0], {} if names[1:] else 0), names[1:], number)}
 
 
+@pytest.mark.long
 @given(OBJECTS, OBJECTS, st.lists(NAMES, min_size=1, max_size=3), st.integers(), st.sampled_from([None, 1]))
 def test_a_patch_does_what_a_simple_model_does(value, merge, names, number, indent) -> None:
     """The merge comes first, then the sum, whatever the white space is."""

@@ -20,6 +20,8 @@ from ringhold.api.client._models.model_writes import ModelWriter
 from ringhold.api.client._models.models import model_fields
 from ringhold.api.proto.ringhold.v1.kv_pb2 import PatchRequest
 
+pytestmark = pytest.mark.long
+
 UNKNOWN = b'"unknown":{"digits":1.10,"list":[null]}'
 CONTEXTS = st.sampled_from([decimal.Context(), decimal.Context(prec=3, capitals=0, traps=[decimal.Inexact])])
 

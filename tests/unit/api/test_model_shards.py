@@ -141,6 +141,7 @@ def test_only_one_value_chooses_a_partition():
 TEXTS = st.text("{}/%7BDa\0é", min_size=1, max_size=6)
 
 
+@pytest.mark.long
 @settings(max_examples=100)
 @given(TEXTS, TEXTS, TEXTS)
 @example("{", "%7B", "1")

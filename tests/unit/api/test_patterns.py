@@ -102,6 +102,7 @@ def test_the_planner_sees_the_text_after_an_anchor_as_a_prefix(pattern, prefix):
     assert "".join(each.operand.value for each in parts if isinstance(each, Prefix)) == prefix
 
 
+@pytest.mark.long
 def test_random_patterns_find_what_python_finds_also_in_small_pieces(monkeypatch):
     monkeypatch.setattr(patterns, "PIECE_WORK", 1)
     dice = random.Random(0)

@@ -87,6 +87,7 @@ def test_every_reason_can_be_the_error_of_an_operation() -> None:
         assert same(from_operation_error(to_operation_error(error)), error)
 
 
+@pytest.mark.long
 def test_clients_raise_the_error_that_a_node_returns(cluster: FakeCluster) -> None:
     """For every reason."""
     for reason in CLASS_BY_REASON:

@@ -27,6 +27,7 @@ def match_of(pair, row):
     return match
 
 
+@pytest.mark.long
 @given(PARTS, PARTS, PARTS, ENTRIES, ENTRIES, st.sampled_from([0, 1, 0x8000]))
 def test_a_client_reads_what_a_node_stores(key, index_value, value, explicit, derived, ttl_ms):
     """Derived entries do not leave the node."""

@@ -42,6 +42,7 @@ def test_a_closed_pipe_is_an_invalid_argument_only_on_windows(monkeypatch: pytes
     assert [*map(system.is_broken_pipe, errors)] == [True, True, False]
 
 
+@pytest.mark.long
 def test_no_other_module_uses_what_a_system_lacks() -> None:
     """They call api/_internal/host/system.py."""
     lacking = re.compile(r"os\.(fsync|fdatasync|posix_fallocate|fchmod)\(|time\.CLOCK_|import fcntl|pthread_sigmask\(")

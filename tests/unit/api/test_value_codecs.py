@@ -70,6 +70,7 @@ def test_a_typed_codec_reads_the_objects_again(value: Any) -> None:
         codec.decode(b'{"prices": 1}')
 
 
+@pytest.mark.long
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),

@@ -136,6 +136,7 @@ def test_places_without_backups(tmp_path):
 STATES = st.dictionaries(st.binary(min_size=1, max_size=1), st.tuples(st.integers(1, 2), st.integers(0, 1)), max_size=6)
 
 
+@pytest.mark.long
 @given(st.lists(STATES, min_size=1, max_size=4))
 def test_a_chain_of_differences_gives_the_last_state(states):
     """An increment has exactly the keys that differ, also if only their expiry does."""

@@ -296,11 +296,12 @@ class Commands(RuleBasedStateMachine):
         return chain.inventory.manifest
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "examples",
     [
         5,
-        pytest.param(25, marks=pytest.mark.long),
+        pytest.param(25, marks=pytest.mark.exhaustive),
         pytest.param(200, marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )
@@ -411,6 +412,7 @@ def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, beh
     assert not site.notes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_ms", [2 * DAY_MS, 400 * DAY_MS, -400 * DAY_MS])
 def test_one_wrong_clock_for_all_shortens_nothing(site, ahead_ms):
     """As on one machine with a local folder. Pruning goes on when the time has truly passed."""
@@ -486,6 +488,7 @@ def test_a_restore_that_begins_during_a_removal_keeps_its_chunks(site):
     assert list(map(values_in, chains)) == [site.source.values()]
 
 
+@pytest.mark.long
 def test_repeated_gaps_make_the_archiver_wait_and_displace_no_backup(site, monkeypatch):
     nightly = site.create()
     for _ in range(5):
@@ -509,6 +512,7 @@ def test_the_archiver_gets_past_a_lost_file(site):
     assert site.restored() == site.source.values()
 
 
+@pytest.mark.long
 def test_requests_grow_with_series_and_not_with_points(site, monkeypatch):
     """Also if a point is missing. Damaged merged changes only cost time."""
 

@@ -48,13 +48,14 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
     return cluster_pb2.TopologyResponse(nodes=nodes, partitions=partitions)
 
 
+@pytest.mark.long
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
     for module in (bodies, echo, etcd, figures, load, manual, workloads):
         assert doctest.testmod(module).failed == 0
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_memory_of_backups_can_be_measured(tmp_path, monkeypatch):
     """Otherwise a command that is refused shows only after the restore of ten million records."""
     monkeypatch.setattr(backups, "RESULTS", tmp_path)

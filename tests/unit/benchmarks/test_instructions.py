@@ -134,6 +134,7 @@ def run_operations(folder: Path, *names: str, size: ClusterSize = THREE_NODES) -
     return run_in_virtual_time(run_all())
 
 
+@pytest.mark.exhaustive
 def test_every_operation_runs_in_process(tmp_path: Path) -> None:
     """Every operation runs on the in-process cluster. Forwarding to another node costs one frame each way."""
     found = run_operations(tmp_path, *OPERATIONS)
@@ -171,6 +172,7 @@ def test_runs_are_deterministic(tmp_path: Path) -> None:
     assert run_operations(tmp_path, *names) == run_operations(tmp_path, *names)
 
 
+@pytest.mark.exhaustive
 def test_callgrind_counts_between_marks(tmp_path: Path) -> None:
     """callgrind counts the instructions between two marks."""
     command = [sys.executable, "-I", "-S", "-c", LOOP]

@@ -6,6 +6,8 @@ import pytest
 
 from benchmarks.python_calls import count_calls, own_calls
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize(("operation", "calls_max"), [("get", 40), ("set_1", 700), ("set_32", 232), ("page", 1_900)])
 def test_an_operation_takes_a_bounded_number_of_calls(operation: str, calls_max: int, tmp_path: Path) -> None:

@@ -40,6 +40,7 @@ def test_expected_answers_are_those_of_the_loaded_records() -> None:
     assert records.first_page(1, STORED) == [each[:3] for each in people if each.city == b"city-1"][: records.PAGE]
 
 
+@pytest.mark.long
 def test_tickets_have_their_routes() -> None:
     """The tickets of a buyer share a partition, those of a show mostly don't, and a serial has one."""
     loaded = [

@@ -42,6 +42,7 @@ RECORDS = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(RECORDS, min_size=1, max_size=3))
 def test_records_are_read_back_exactly(records: list[Record]) -> None:
     """Any bytes, index values of any type, and TTLs, in each format."""
@@ -276,6 +277,7 @@ def test_parquet_columns_are_checked_first() -> None:
         imported(parquet_of(pa.table([[1], [2]], names=["id", "id"])), FileLayout(Format.PARQUET, ["id"]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"use_dictionary": False, "column_encoding": {"text": "DELTA_BYTE_ARRAY"}}])
 def test_a_repeated_parquet_value_is_not_expanded_for_many_rows_at_once(options, monkeypatch) -> None:
     """The file stores it once, so its size says nothing about the memory that its rows need."""

@@ -252,6 +252,7 @@ VALUES = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, 
 OBJECTS = st.dictionaries(st.text('a"]}\\\né', max_size=3), VALUES | st.lists(VALUES, max_size=2), min_size=1)
 
 
+@pytest.mark.long
 @given(st.lists(OBJECTS, max_size=3), st.sampled_from([None, 0, 2]), st.sampled_from([None, "", "\r\n", ",\n"]))
 def test_json_in_any_layout(objects: list[object], indent: int | None, between: str | None) -> None:
     """An array, or objects one after another, give the rows of JSON Lines, wherever the pieces that are read end."""

@@ -77,6 +77,7 @@ async def figures_of(pace: BenchPace) -> OperationFigures:
     return (await measure(StallingStore(), pace, asyncio.Event())).operations["read"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_open_loop_omits_nothing() -> None:
     """A stall of a fifth of the time is in a fifth of the latencies. The closed loop has it only in its maximum."""

@@ -180,6 +180,7 @@ def test_a_long_plan_is_cut(ringhold: RunCommand, cluster: FakeCluster, monkeypa
     assert len(json.loads(ringhold("plan", "--add", "1", "-o", "json").out)["moves"]) == 5
 
 
+@pytest.mark.long
 def test_wrong_input(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """Wrong input gives one line on stderr and exit code 2, and changes nothing."""
     wrong = [
@@ -248,6 +249,7 @@ def test_node_remove_needs_force(ringhold: RunCommand, cluster: FakeCluster) -> 
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "code", "words"),
     [
@@ -264,6 +266,7 @@ def test_a_change_that_fails(ringhold: RunCommand, cluster: FakeCluster, fault: 
     assert words in ended.err
 
 
+@pytest.mark.long
 def test_status_only_counts_removed_nodes(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """The table omits removed nodes, because the topology lists them permanently. JSON contains them."""
     assert "removed" not in ringhold("status").out.decode()
@@ -374,6 +377,7 @@ def test_watch_of_a_settled_cluster_ends_at_once(ringhold: RunCommand, cluster: 
     assert len(cluster.calls_of("Status")) == 1
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_virtual_deadlines")
 def test_watch_ends_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """`status --watch` respects the time limit, like every command."""
@@ -501,6 +505,7 @@ def test_a_long_wait_outlasts_an_outage(monkeypatch: pytest.MonkeyPatch) -> None
         next(statuses)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_virtual_deadlines")
 def test_wait_that_fails(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """If no status can be obtained, the message says that the decommission continues."""
@@ -512,6 +517,7 @@ def test_wait_that_fails(ringhold: RunCommand, cluster: FakeCluster) -> None:
     )
 
 
+@pytest.mark.long
 def test_ctrl_c_only_stops_waiting(cluster: FakeCluster) -> None:
     """The decommission continues, and the message says how to cancel it."""
     cluster.progress = deque([ChangeProgress([moving(1, "COPYING")], LEAVING)])
@@ -560,6 +566,7 @@ def test_without_a_terminal_there_is_no_progress_bar(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.long
 def test_groups_show_their_help(ringhold: RunCommand) -> None:
     """`node` or `cluster` without a subcommand lists the subcommands, like `ringhold` alone."""
     node = ["decommission", "recommission", "remove", "cordon", "uncordon"]

@@ -59,6 +59,7 @@ def test_set_and_get(ringhold: RunCommand) -> None:
     ]
 
 
+@pytest.mark.long
 def test_stale(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """With --stale, table and JSON include the staleness. Plain output is still only the value."""
     ringhold("set", "k", "v", "--index", "name=x")
@@ -75,6 +76,7 @@ def test_stale(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert ringhold("get", "none", "--stale").code == 3
 
 
+@pytest.mark.long
 def test_bytes(ringhold: RunCommand, tmp_path: Path) -> None:
     """Values of any bytes are read from stdin or a file and printed unchanged. In JSON they are base64."""
     value = bytes(range(256))
@@ -157,6 +159,7 @@ def test_typed_index_values(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert ["5", "k"] in [line.split() for line in ringhold("find", "age", "--from", "").out.decode().splitlines()]
 
 
+@pytest.mark.long
 def test_typed_arguments(ringhold: RunCommand) -> None:
     """`set` and `find` take values of each type. Numbers are found in their order."""
     values = {
@@ -209,6 +212,7 @@ def test_find_takes_one_kind_of_query(ringhold: RunCommand) -> None:
         )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("selection", "keys"),
     [
@@ -291,6 +295,7 @@ def test_unavailable(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert (ended.code, ended.err.count("\n")) == (4, 1)
 
 
+@pytest.mark.long
 def test_unknown_outcome(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """A write with an unknown outcome has its own exit code, and the message contains the `resolve` command."""
     cluster.faults.append(Fault("Set", hangs=True, times=99))
@@ -299,6 +304,7 @@ def test_unknown_outcome(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert "ringhold resolve --request-id " in ended.err
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_virtual_deadlines")
 def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """The `resolve` command in the error message finds the outcome, also when it is repeated."""
@@ -338,6 +344,7 @@ def test_read_timeout(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert ringhold("get", "k", "--timeout", "0.3").code == 5
 
 
+@pytest.mark.long
 def test_usage(ringhold: RunCommand) -> None:
     """A wrong command line gives one line on stderr and exit code 2."""
     wrong = [
@@ -401,6 +408,7 @@ def test_missing_value_file(ringhold: RunCommand, tmp_path: Path) -> None:
     assert ringhold("set", "k", f"@{tmp_path}").code == 1
 
 
+@pytest.mark.long
 def test_status(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """`status` shows each node with its state, liveness and load."""
     table = ringhold("status").out.decode()
@@ -437,6 +445,7 @@ def test_explain(ringhold: RunCommand) -> None:
     assert "exists" in ringhold("explain", "absent").out.decode()
 
 
+@pytest.mark.long
 def test_help_names_every_command(ringhold: RunCommand) -> None:
     """The help lists all commands on stdout. The help of each command has examples."""
     ended = ringhold("--help")
@@ -481,6 +490,7 @@ def test_version(ringhold: RunCommand) -> None:
     assert ringhold("--version").out.decode().split()[0] == "ringhold"
 
 
+@pytest.mark.long
 def test_imports_are_lazy(cluster: FakeCluster) -> None:
     """A client command does not import the node's libraries, nor Rich for plain output."""
     script = (
@@ -495,6 +505,7 @@ def test_imports_are_lazy(cluster: FakeCluster) -> None:
     assert not unwanted.intersection(loaded)
 
 
+@pytest.mark.long
 def test_help_is_light() -> None:
     """The help does not import grpc."""
     script = "import sys; from ringhold.node.cli.app import main; main(['--help']); print('grpc' in sys.modules)"
@@ -502,6 +513,7 @@ def test_help_is_light() -> None:
     assert ended.stdout.split()[-1] == "False"
 
 
+@pytest.mark.long
 def test_closed_pipe(cluster: FakeCluster) -> None:
     """If the reader of a pipe exits, the command ends without an error message."""
     script = (
@@ -513,6 +525,7 @@ def test_closed_pipe(cluster: FakeCluster) -> None:
     assert (ended.returncode, ended.stderr) == (1, b"")
 
 
+@pytest.mark.long
 def test_internal_error() -> None:
     """An unexpected exception gives one line on stderr and exit code 1."""
     script = "from ringhold.node.cli import app; app.main = lambda arguments: {}['defect']; app.run()"
@@ -521,6 +534,7 @@ def test_internal_error() -> None:
     assert ended.stderr.startswith("ringhold: internal error: KeyError: 'defect'")
 
 
+@pytest.mark.long
 def test_interrupt(cluster: FakeCluster) -> None:
     """Ctrl-C ends a command immediately and without output."""
     cluster.faults.append(Fault("Get", hangs=True, times=99))

@@ -2,6 +2,7 @@
 
 import io
 
+import pytest
 from rich.console import Console
 
 from ringhold.api.cli.views.cluster import status_view
@@ -46,6 +47,7 @@ def test_a_stall_is_one_event() -> None:
     assert list(events_between(STATUS, STATUS)) == []
 
 
+@pytest.mark.long
 def test_the_console_shows_the_first_copies() -> None:
     """With the same figures."""
     html = Templates()._environment.get_template("copies.html").render(cluster=shown_cluster(ANSWER))

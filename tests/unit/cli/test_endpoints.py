@@ -45,6 +45,7 @@ def taken_port() -> Iterator[int]:
         yield taken.getsockname()[1]
 
 
+@pytest.mark.long
 def test_an_endpoint_where_nothing_listens(ringhold: RunCommand) -> None:
     """The command fails within two seconds. The message says what to do."""
     with taken_port() as port:
@@ -62,6 +63,7 @@ def test_one_endpoint_of_several_is_enough(ringhold: RunCommand, cluster: FakeCl
         assert ringhold("--endpoints", endpoints, "get", "k", "-o", "plain") == CommandResult(0, b"v", "")
 
 
+@pytest.mark.long
 async def test_an_http_port_is_named() -> None:
     """The message says that an endpoint is an HTTP port, which is easily confused with the node's gRPC port."""
     async with TestServer(web.Application(), host="127.0.0.1") as server:
@@ -87,6 +89,7 @@ def test_a_silent_endpoint_may_be_a_node() -> None:
         check_endpoints([f"127.0.0.1:{port}", f"127.0.0.1:{silent.getsockname()[1]}"], 0.2)
 
 
+@pytest.mark.long
 def test_tls_settings_that_do_not_fit(tmp_path: Path) -> None:
     """The command fails within two seconds, and names the option that is missing, wrong or too much."""
     folder = certificates(tmp_path / "certs", "n-1", users=("alice",))

@@ -31,6 +31,7 @@ def ringhold(
     return command_runner(cluster, monkeypatch, capsysbinary)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["table", "json", "plain"])
 def test_no_output_has_controls(form: str, ringhold: RunCommand) -> None:
     """Neither those of keys nor those of values or index entries."""

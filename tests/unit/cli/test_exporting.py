@@ -19,6 +19,8 @@ from ringhold.api.bulk import export_pages, exporting
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
+pytestmark = pytest.mark.long
+
 FORMATS = ("jsonl", "csv", "parquet")
 KEYS = [b"k%03d" % number for number in range(300)]
 MISSING = error_for("INCOMPLETE", "1 partitions did not answer in time: 7", {"missing": "7"})

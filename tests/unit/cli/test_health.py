@@ -81,6 +81,7 @@ def test_health_is_always_one_line(ringhold: RunCommand, cluster: FakeCluster) -
     assert ringhold("health").out.count(b"\n") == 1
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_virtual_deadlines")
 def test_health_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """If no node answers, the health is NOT_SERVING, in the usual format."""
@@ -94,6 +95,7 @@ def test_health_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster)
     assert problem["reason"] == "NO_ENDPOINT"
 
 
+@pytest.mark.long
 def test_health_waits(ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """With --wait, `health` returns when the cluster is healthy or the time is over, and prints the last status."""
     monkeypatch.setattr(cluster_commands, "HEALTH_POLL_INTERVAL_S", 0.01)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+import pytest
 from support.damage import flip_bit_of_record
 from support.events import ignore
 from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode, small_cluster
@@ -70,6 +71,7 @@ async def status(cluster: SmallCluster) -> ClusterStatus:
     return result_of(ClusterStatus, await collector.status(cluster.deadline))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_status_names_what_is_to_be_rebuilt_and_why() -> None:
     """`status` lists the replicas that each node is rebuilding, and the damage that its scrubs have found."""
@@ -122,6 +124,7 @@ async def test_status_names_the_nodes_without_a_connection() -> None:
         ]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_status_says_plainly_that_a_partition_has_no_healthy_copy() -> None:
     """A partition is reported as lost only if all its nodes answered. A node that does not answer may have a copy."""

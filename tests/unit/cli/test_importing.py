@@ -56,6 +56,7 @@ def test_import(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> N
     assert sorted(cluster.store.rows) == [b"2", b"a"]
 
 
+@pytest.mark.long
 def test_import_csv(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """A CSV row is stored as a JSON object. Rows are sent in batches."""
     file = tmp_path / "rows.CSV"
@@ -67,6 +68,7 @@ def test_import_csv(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) 
     assert not cluster.calls_of("Set")
 
 
+@pytest.mark.long
 def test_each_batch_is_sent_to_the_leader_of_its_records(
     ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path
 ) -> None:
@@ -80,6 +82,7 @@ def test_each_batch_is_sent_to_the_leader_of_its_records(
         assert {cluster.leader_of(operation.set.key).address for operation in call.request.operations} == {call.address}
 
 
+@pytest.mark.long
 def test_batches_are_filled_by_partition(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """A partition gets one batch for each window of rows, and the windows grow."""
     assert ringhold("import", "-", "--key", "id", stdin=rows(7_500).encode()).code == 0
@@ -110,6 +113,7 @@ def test_import_of_a_rejected_record(ringhold: RunCommand, cluster: FakeCluster,
     assert ended == CommandResult(1, b"1\n", f"line {refused_line}: no such name\n")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_virtual_deadlines")
 def test_import_stops(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """An error that is not caused by a record ends the import. The message says what was stored."""
@@ -143,6 +147,7 @@ def test_a_wrong_key_stops_the_import(ringhold: RunCommand, cluster: FakeCluster
     assert not cluster.store.rows
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [None, error_for("BATCH_TOO_LARGE", "too large")])
 def test_the_last_row_of_a_key_wins(
     ringhold: RunCommand,
@@ -213,6 +218,7 @@ def test_a_long_list_of_lines_is_cut() -> None:
     assert line_ranges(range(1, 10_000, 2)).endswith("37, 39 and 4980 more up to 9999")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("one_leader")
 @pytest.mark.parametrize(("error", "code"), [(error_for("NO_QUORUM", "one of three is alive"), 4), (None, 5)])
 @pytest.mark.usefixtures("_virtual_deadlines")
@@ -258,6 +264,7 @@ def rows(count: int) -> str:
     return "".join(f'{{"id": {number}}}\n' for number in range(1, count + 1))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("one_leader")
 def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
     """After Ctrl-C the lines that were read are stored, and the message says which these are."""
@@ -274,6 +281,7 @@ def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
     assert process.returncode == 130
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("one_leader")
 def test_a_second_ctrl_c_stops_immediately(cluster: FakeCluster) -> None:
     """The lines whose outcome is unknown are listed."""
@@ -341,6 +349,7 @@ def test_a_table_without_key_is_not_taken_for_an_export(ringhold: RunCommand, cl
     assert not cluster.store.rows
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
 def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
     ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop: int
@@ -376,6 +385,7 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
     assert not checkpoint.exists()
 
 
+@pytest.mark.long
 def test_a_changed_file_is_not_resumed(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """Its lines may have other numbers. Nor is a damaged checkpoint used. Without one, the import starts at line 1."""
     file = tmp_path / "rows.jsonl"
@@ -394,6 +404,7 @@ def test_a_changed_file_is_not_resumed(ringhold: RunCommand, cluster: FakeCluste
     )
 
 
+@pytest.mark.long
 def test_an_import_does_not_need_its_checkpoint(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """If the checkpoint can't be written, the import says that once and continues."""
     (tmp_path / "rows.jsonl").write_text(rows(1_600))
@@ -413,6 +424,7 @@ def test_replaced_rows_are_reported(ringhold: RunCommand, cluster: FakeCluster) 
     assert sorted(cluster.store.rows) == [b"Lyon", b"Paris", b"city/Lyon/FR", b"city/Paris/FR", b"city/Paris/US"]
 
 
+@pytest.mark.long
 def test_replaced_rows_are_counted_on_disk(
     ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -427,6 +439,7 @@ def test_replaced_rows_are_counted_on_disk(
     assert ended.err.startswith("warning: rows with the same key are not counted")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["rows.json", "rows.xlsx"])
 def test_an_array_and_a_workbook_are_resumed(
     ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, name: str

@@ -35,6 +35,7 @@ async def test_occupied_port(tmp_path: Path) -> None:
     assert not (tmp_path / "node-1").exists()
 
 
+@pytest.mark.long
 async def test_exit_before_ready(tmp_path: Path) -> None:
     """If a node exits before it serves, the start fails, and the output of the node has been shown."""
     (tmp_path / "node-1").mkdir()
@@ -52,6 +53,7 @@ async def test_exit_before_ready(tmp_path: Path) -> None:
     assert "ringhold: --engine: must be sqlite or rocksdb, not 'none'" in lines
 
 
+@pytest.mark.long
 async def test_local_nodes_do_not_use_the_tls_of_another_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

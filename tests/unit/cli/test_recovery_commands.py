@@ -62,6 +62,7 @@ def cluster_id_of(path: Path) -> str:
     return identity.cluster_id
 
 
+@pytest.mark.long
 def test_without_unsafe_nothing_is_changed(ringhold: Ringhold, survivor: Path) -> None:
     """Without --unsafe the command only shows what may be lost, and the exit code is 2."""
     ended = ringhold("--data-dir", str(survivor))
@@ -74,6 +75,7 @@ def test_without_unsafe_nothing_is_changed(ringhold: Ringhold, survivor: Path) -
     assert not (survivor / "recovery-plan.json").exists()
 
 
+@pytest.mark.long
 def test_confirmation(ringhold: Ringhold, survivor: Path) -> None:
     """The recovery starts only after the operator types the name of the cluster."""
     refused = ringhold("--unsafe", "--data-dir", str(survivor), stdin="yes\n")
@@ -95,6 +97,7 @@ def test_a_second_recovery_is_rejected(ringhold: Ringhold, survivor: Path) -> No
     assert "a majority of every group survives. Start the nodes" in again.err
 
 
+@pytest.mark.long
 def test_the_three_steps(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> None:
     """`inspect` and `plan` print JSON documents. `apply` can be repeated."""
     report, plan = tmp_path / "a.json", tmp_path / "plan.json"
@@ -125,6 +128,7 @@ def test_the_three_steps(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> 
         assert "Apply it to all other surviving nodes" in applied.out
 
 
+@pytest.mark.long
 def test_an_interrupted_recovery_is_finished(ringhold: Ringhold, tmp_path: Path) -> None:
     """If a recovery was interrupted after the first of two nodes, the same command finishes it."""
     paths = [make_node(tmp_path / node_id, "sqlite", node_id) for node_id in "ab"]
@@ -145,6 +149,7 @@ def test_an_interrupted_recovery_is_finished(ringhold: Ringhold, tmp_path: Path)
     assert [cluster_id_of(path) for path in paths] == ["new-id", "new-id"]
 
 
+@pytest.mark.long
 def test_wrong_input(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> None:
     """Wrong input gives one line on stderr, and nothing is changed."""
     cut = tmp_path / "cut.json"
@@ -172,6 +177,7 @@ def test_wrong_input(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> None
     assert cluster_id_of(survivor) == "old-id"
 
 
+@pytest.mark.long
 def test_trust_needs_a_confirmation_and_a_complete_engine(ringhold: Ringhold, survivor: Path) -> None:
     """Only then it raises the generation, and never beyond its limit."""
 
@@ -190,6 +196,7 @@ def test_trust_needs_a_confirmation_and_a_complete_engine(ringhold: Ringhold, su
     assert generation() == 41
 
 
+@pytest.mark.long
 def test_salvage_looks_in_all_processes_of_a_directory(ringhold: Ringhold, survivor: Path) -> None:
     for number, node_id in ((2, "b"), (3, "c")):
         folder = make_node(survivor / f"process-{number}", "sqlite", node_id)

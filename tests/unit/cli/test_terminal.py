@@ -20,6 +20,7 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityResponse
 from ringhold.node.cli.app import main
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["", "scan", "serve", "node", "node remove"])
 def test_flags_show_no_value(command, capsys):
     """Neither in groups, nor in commands, nor for settings."""
@@ -29,6 +30,7 @@ def test_flags_show_no_value(command, capsys):
     assert "<bool>" not in shown
 
 
+@pytest.mark.long
 def test_a_locale_that_is_not_utf8_gets_escapes():
     """Help stays aligned, and JSON stays UTF-8."""
 
@@ -59,6 +61,7 @@ def test_a_value_is_shown_whole_or_with_a_hint(length, is_cut):
         assert (shown.get().count("#"), "-o plain" in shown.get()) == (160, is_cut)
 
 
+@pytest.mark.long
 def test_get_indents_json_only_on_a_terminal(capsys):
     """It adds nothing but white space, and cuts neither a long text nor a long key."""
     stored = '{"id":12345678901234567890123,"p":1.50,"p":NaN,"tags":[],"s":"\u202e"}'

@@ -115,6 +115,7 @@ def test_mistakes(text: bytes, problem: str) -> None:
     assert caught.value.exit_code is ExitCode.USAGE
 
 
+@pytest.mark.long
 @given(st.binary() | st.text("a \"'\\$=\n\x85\xa0ä\u202e").map(str.encode))
 def test_any_bytes_can_be_typed(word: bytes) -> None:
     """The quotes of a completion and those of an error message both give the same bytes again."""

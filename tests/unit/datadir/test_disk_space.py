@@ -24,6 +24,8 @@ from ringhold.node.datadir.disk_space import (
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import EngineFailed
 
+pytestmark = pytest.mark.long
+
 NOTICED_S_MAX = 2.5
 """Covers a check of the device, or a second of a sync, and the leadership transfers of all groups."""
 

@@ -140,6 +140,7 @@ def test_another_cluster_or_engine_is_rejected(folder: DataFolder, wanted: dict[
     assert folder.identity() == first
 
 
+@pytest.mark.long
 def test_a_second_process_is_rejected_while_the_first_runs(tmp_path: Path) -> None:
     """The error contains its process id. kill -9 releases the lock."""
     holder = subprocess.Popen(

@@ -37,6 +37,8 @@ from ringhold.node.storage.synced_position import POSITION_FILE, SLOT_DISTANCE, 
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 
+pytestmark = pytest.mark.long
+
 CLUSTER = initial_topology("c", "cluster-1", 8, 3, node_records(3))
 NODE_ID = "n0000"
 ALONE = initial_topology("c", "cluster-1", 8, 1, [CLUSTER.nodes[0]])

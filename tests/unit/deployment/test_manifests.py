@@ -22,6 +22,8 @@ from ringhold.node.process.environment import node_settings
 from ringhold.node.server.rest.browsers import BrowserPolicy
 from ringhold.node.shutdown.policy import StatefulSet, StopAction, decide_stop_action, parse_pod_name
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[3]
 BASE = ROOT / "manifests" / "base"
 KUBERNETES_VERSIONS = ("1.29", "1.31", "1.33", "1.35", kubernetes_validate.latest_version())

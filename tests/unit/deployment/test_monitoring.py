@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from simulation.test_quotas import limit
 from support.monitoring import ALERT_TESTS, ROOT, documented_configuration, panel_queries, rules
 from support.scrapes import samples_of
@@ -57,6 +58,7 @@ def test_the_manual_loads_the_rules() -> None:
     assert [(ROOT / path).is_file() for path in documented_configuration()["rule_files"]] == [True]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     """Also the reasons that they select. A query with a wrong name returns nothing, and its alert never fires."""

@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.long
+
 EXTRAS = {"key_value": "key-value", "langgraph": "langgraph", "limits": "limits"}
 WITHOUT_FRAMEWORKS = """
 import sys

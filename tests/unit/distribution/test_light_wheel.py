@@ -107,6 +107,7 @@ def run_python(site: Path, *arguments: str) -> "subprocess.CompletedProcess[str]
     return subprocess.run(command, cwd=site, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.long
 def test_it_has_what_it_imports(site: Path) -> None:
     """Its modules import only each other, the standard library and its requirements."""
     modules = modules_in(site)
@@ -114,6 +115,7 @@ def test_it_has_what_it_imports(site: Path) -> None:
     assert missing_imports(site, modules) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("source", "missing"),
     [
@@ -154,6 +156,7 @@ def test_stubs_are_as_old_as_its_lower_bound(site: Path) -> None:
     assert [path.name for path in stubs if f"# Protobuf Python Version: {lowest}\n" not in path.read_text()] == []
 
 
+@pytest.mark.long
 def test_it_says_what_to_install(site: Path) -> None:
     """For the command, for a cluster in a test, and for an extra."""
     remedy = f"uninstall it, and run `pip install .` in a clone of Ringhold {metadata_in(site).version}"

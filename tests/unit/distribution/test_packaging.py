@@ -6,6 +6,8 @@ from importlib.metadata import distribution, entry_points
 from importlib.resources import files
 from pathlib import Path
 
+import pytest
+
 import ringhold
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -23,6 +25,7 @@ def contract_files() -> list[str]:
     return sorted(str(path.relative_to(ROOT)) for path in proto.rglob("*") if path.suffix in {".proto", ".pyi"})
 
 
+@pytest.mark.long
 def test_every_module_is_installed() -> None:
     """Each module in the repository is in the installed package."""
     folders = [ROOT.joinpath(*name.split(".")[1:]) for name in setup_cfg()["options"]["packages"].split()]

@@ -6,6 +6,7 @@ import sys
 from fnmatch import fnmatch
 from pathlib import Path
 
+import pytest
 from support import doses
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -19,6 +20,7 @@ def run_stages(folder: Path, *targets: str) -> tuple[int, dict[str, str]]:
     return ended.returncode, dict(re.findall(r"^(\w+) +\d+:\d\d  (.*)", ended.stdout, re.MULTILINE))
 
 
+@pytest.mark.long
 def test_a_failed_stage_fails_the_run_but_does_not_end_it(tmp_path: Path) -> None:
     code, verdicts = run_stages(tmp_path, "bad", "misspelt", "good")
     assert code == 1
@@ -31,11 +33,13 @@ def test_a_failed_stage_fails_the_run_but_does_not_end_it(tmp_path: Path) -> Non
     assert "broken" in (tmp_path / "build/stages/bad.log").read_text()
 
 
+@pytest.mark.long
 def test_a_run_passes_only_with_a_stage(tmp_path: Path) -> None:
     assert run_stages(tmp_path, "good") == (0, {"good": "passed", "all": "1 of 1 passed"})
     assert run_stages(tmp_path) == (2, {})
 
 
+@pytest.mark.long
 def test_a_run_goes_on_only_under_the_same_name(tmp_path: Path) -> None:
     """The name of a release is its commit and its dose."""
     run_stages(tmp_path, "--remember", "one", "good", "bad")

@@ -8,7 +8,7 @@ import yaml
 from support.kustomize import BUILD_TIMEOUT_S, MANIFESTS, ROOT, Resource, render, write_overlay
 from support.pods import Pod, of_kind, pods_of
 
-pytestmark = pytest.mark.timeout(BUILD_TIMEOUT_S)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 
 GUIDE = (ROOT / "docs" / "operate" / "kubernetes.md").read_text()
 KINDS = {"statefulset": "StatefulSet", "service": "Service", "svc": "Service"}

@@ -35,6 +35,7 @@ async def assert_unlocked_at_once(cluster: SmallCluster) -> None:
     assert not any(state.prepared_parts for state in states(cluster))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["read", "write", "unique", "batch"])
 @virtual_time
 async def test_a_request_that_is_cancelled_at_any_moment_leaves_no_lock(kind: str) -> None:

@@ -112,6 +112,7 @@ async def commit_what_the_home_refuses_at_first(cluster: SmallCluster, key: byte
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [2, 3])
 @virtual_time
 async def test_a_branch_that_the_home_has_refused_stays_refused(level: int) -> None:
@@ -148,6 +149,7 @@ async def test_a_decision_lists_what_its_parts_gain_only_at_level_3(level: int) 
         assert listed == [level - 2]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_home_rejects_an_entry_of_a_part_that_has_no_grant(monkeypatch: pytest.MonkeyPatch) -> None:
     """The check does not rely on the gateway, which here takes no claims at all."""
@@ -240,6 +242,7 @@ async def test_batches_with_many_claims_take_turns() -> None:
         await settled(cluster)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_one_of_many_concurrent_writers_gets_a_value() -> None:
     """All others are refused, and none runs into its deadline."""
@@ -261,6 +264,7 @@ async def test_the_value_of_a_dead_gateways_write_can_be_taken() -> None:
         await put(cluster, cluster.key_at("c"), "x", "c")
 
 
+@pytest.mark.long
 @virtual_time
 async def test_only_void_claims_are_collected() -> None:
     """The value of the record that is left stays taken."""

@@ -93,6 +93,7 @@ async def test_stale_read_of_a_damaged_row_uses_another_replica(through: str) ->
         assert await value_of(cluster, key, through, STALE) == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fields", [{}, {"consistency": STALE}])
 @pytest.mark.parametrize("missing", [False, True])
 @virtual_time
@@ -246,6 +247,7 @@ async def test_request_fails_early_if_all_replicas_are_lost(
         assert cluster.clock.now() - began < 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", OPERATIONS)
 @virtual_time
 async def test_unreachable_replica_may_be_healthy(
@@ -272,6 +274,7 @@ async def test_one_healthy_replica_is_sufficient_for_stale_reads() -> None:
         assert await value_of(cluster, key, "d", STALE) == b"v"
 
 
+@pytest.mark.long
 @virtual_time
 async def test_reports_of_lost_replicas_expire() -> None:
     """If two replicas are rebuilt one after the other, a request that has seen both does not fail with DataLoss."""

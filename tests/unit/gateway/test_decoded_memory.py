@@ -19,6 +19,8 @@ from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteri
 from ringhold.node.gateway.leader.local_query import LARGE_QUERIES_MAX
 from ringhold.node.statemachine import rehearsal
 
+pytestmark = pytest.mark.long
+
 LARGE = b'{"a":[%b7]}' % (b"1.1," * 10_000)
 CRITERIA = Criteria(filter='{"a": 7}', allow_scan=True)
 

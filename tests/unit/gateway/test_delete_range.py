@@ -12,6 +12,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, SetRequest
 from ringhold.node.gateway.bulk import delete_range
 
+pytestmark = pytest.mark.long
+
 
 async def delete_all(cluster: SmallCluster, **fields: Any) -> int:
     request, count = DeleteRangeRequest(**fields), 0

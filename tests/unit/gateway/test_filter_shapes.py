@@ -32,6 +32,7 @@ def with_other_values(written, dice, operands):
     return written
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(60), pytest.param(range(60, 1_500), marks=pytest.mark.exhaustive)])
 def test_a_remembered_plan_has_the_ranges_of_a_new_one(seeds):
     for cases in map(Cases, seeds):

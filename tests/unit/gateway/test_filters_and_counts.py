@@ -16,6 +16,8 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.reading import queries
 
+pytestmark = pytest.mark.long
+
 NUMBERS = range(300)
 
 

@@ -52,6 +52,7 @@ async def test_waiting_ends_and_leaves_nothing_behind():
     assert await gather(room, 1, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["scan", "batch"])
 @virtual_time
 async def test_a_gateway_refuses_what_exceeds_the_room(kind):

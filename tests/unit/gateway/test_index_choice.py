@@ -48,11 +48,12 @@ def missed_record(seed, seen):
     return None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seeds",
     [
         range(120),
-        pytest.param(range(120, 600), marks=pytest.mark.long),
+        pytest.param(range(120, 600), marks=pytest.mark.exhaustive),
         pytest.param(range(600, 20_000), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )

@@ -141,6 +141,7 @@ async def test_refused_group_is_queried_at_the_named_leader() -> None:
         assert cluster.requests_to(old, "query") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trouble", [NOT_SENT, REQUEST_LOST, REPLY_LOST])
 @virtual_time
 async def test_groups_of_a_failed_node_are_queried_at_the_next_leaders(trouble: str) -> None:
@@ -205,6 +206,7 @@ async def test_each_group_answers_once_per_page() -> None:
         assert (own, len(cluster.requests_to("b", "query")), len(cluster.requests_to("c", "query"))) == (1, 1, 2)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_incomplete_page_is_an_error() -> None:
     """P5: at the deadline the error names the missing partitions, and no matches are returned."""
@@ -309,6 +311,7 @@ async def test_query_starts_over_if_its_view_is_closed() -> None:
             await page(cluster)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_number_of_open_views_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """P8: further queries wait, and all are answered."""
@@ -396,6 +399,7 @@ def test_limit_per_node() -> None:
         assert node_limit(limit, groups, groups_in_all, nodes) == node_share
 
 
+@pytest.mark.long
 def test_probability_of_short_pages() -> None:
     """The exact probability that any node reaches its limit before the last match of the page."""
     for nodes in (

@@ -130,6 +130,7 @@ def check_seed(seed, seen):
         seen["narrow"] += any(each.narrow_ranges is not None for each in spec.source.united)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 500), marks=pytest.mark.exhaustive)])
 def test_united_pages_and_counts_have_each_match_once(seeds, monkeypatch):
     seen = Counter()

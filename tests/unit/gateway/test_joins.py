@@ -65,6 +65,7 @@ async def test_an_invalid_value_fails_only_its_own_request():
         assert (others, type(last)) == (alone, InvalidRequest)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_party():
     """The rest of its time is too short to ask again."""

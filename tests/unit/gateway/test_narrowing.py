@@ -100,11 +100,12 @@ def check_seed(seed, seen):
         seen["entries tested"] += bool(pairs) and narrowed(group, spec).test.entries is not None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seeds",
     [
         range(50),
-        pytest.param(range(50, 200), marks=pytest.mark.long),
+        pytest.param(range(50, 200), marks=pytest.mark.exhaustive),
         pytest.param(range(200, 3_000), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )

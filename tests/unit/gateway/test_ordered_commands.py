@@ -39,6 +39,7 @@ async def value_of(cluster: SmallCluster, key: bytes) -> bytes:
     return (await cluster.nodes["a"].gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)).value
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["a", "b"])
 @virtual_time
 async def test_a_batch_that_conflicts_with_itself_costs_little_more(
@@ -72,6 +73,7 @@ async def test_a_batch_that_conflicts_with_itself_costs_little_more(
         assert await value_of(cluster, keys[0]) == b"%d" % (2 * COUNT - 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [NOT_SENT, REQUEST_LOST, REPLY_LOST])
 @pytest.mark.parametrize("seed", range(3))
 @virtual_time

@@ -59,6 +59,7 @@ async def test_a_command_is_not_appended_if_its_caller_has_gone() -> None:
             await leader.gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gateway", ["a", "b"])
 @virtual_time
 async def test_a_leader_refuses_commands_that_would_wait_too_long(gateway: str) -> None:
@@ -82,6 +83,7 @@ async def test_a_leader_refuses_commands_that_would_wait_too_long(gateway: str) 
     assert goodput(writes, begin + 5, begin + 8) >= 0.9 * 40
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gateway", ["a", "b"])
 @virtual_time
 async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -150,6 +150,7 @@ async def test_no_command_of_a_batch_overtakes_a_patch_that_is_computed_again(ow
         assert (await get(cluster, key)).value == b'{"n":11}'
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_patches_of_a_batch_fail_one_by_one() -> None:
     """Those that are refused, also for the size of all together, leave the others as they are."""
@@ -189,6 +190,7 @@ async def test_few_patches_of_a_large_record_are_pending_at_a_time(monkeypatch) 
         assert ([each.patch.version for each in results], max(pending)) == (list(range(2, 32)), 4)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_64_callers_share_write_cycles_beside_sets(verdicts) -> None:
     """Each patch builds on the version before it, and only those that meet the first Sets are computed again."""
@@ -219,6 +221,7 @@ async def test_64_callers_share_write_cycles_beside_sets(verdicts) -> None:
         assert (expected.followed, expected._groups) == ({}, {})
 
 
+@pytest.mark.long
 @virtual_time
 async def test_64_callers_lose_nothing_when_the_leader_fails() -> None:
     """Replies are lost and the leader hangs with patches in flight, and each of them counts once."""

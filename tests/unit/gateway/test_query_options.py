@@ -62,6 +62,7 @@ async def test_an_explanation_shows_no_hidden_entries():
         assert page.explanation == kv_pb2.QueryExplanation(partitions=1, ranges=2, route="ROUTE_ONE_PARTITION")
 
 
+@pytest.mark.long
 @virtual_time
 async def test_only_records_that_still_match_are_deleted():
     """A repeated page reports the same number, and a record with two entries counts once."""
@@ -141,6 +142,7 @@ async def test_a_deletion_ends_although_writers_refill_its_selection():
         assert not any(key.startswith(b"k") for key in await stored_keys(cluster))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kept", [0, 40, 200], ids=["one read", "some partitions at a time", "scans"])
 @pytest.mark.parametrize("conditions", [0, 1, FILTERS_MAX])
 @virtual_time
@@ -267,6 +269,7 @@ async def test_feature_level_1_has_only_the_queries_of_the_releases():
         assert (raised.value.reason, len(cluster.requests_to("b", "query"))) == ("TOO_MANY_EXAMINED", len(sent) + 1)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_damaged_query_gets_an_answer_or_an_error():
     """No other exception leaves the gateway, and no node fails (P11)."""

@@ -103,6 +103,7 @@ async def test_a_page_reads_few_records_beyond_its_size(rows_read):
         assert len(rows_read) == queries.ROWS_PER_READ
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{"limit": 5}, {"limit": 5, "descending": True}, {"count_only": True}])
 @virtual_time
 async def test_a_page_ends_when_it_has_tested_too_many_bytes(rows_read, monkeypatch, options):
@@ -143,6 +144,7 @@ async def test_the_ranges_of_a_page_share_the_tested_bytes(rows_read, monkeypatc
         assert found == sorted(range(3, 20, 4), reverse=descending)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_first_round_of_a_page_keeps_to_the_tested_bytes(rows_read, monkeypatch):
     """A large page reads many entries of each partition at once. The next pages have the rest."""

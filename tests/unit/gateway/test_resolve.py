@@ -68,6 +68,7 @@ async def test_resolve_aborts_a_request_that_was_not_applied(owner: str) -> None
         assert (await resolve(cluster, key, anchor)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["a", "b"])
 @virtual_time
 async def test_resolve_of_an_old_anchor_uses_the_log_time_in_the_log(owner: str) -> None:
@@ -80,6 +81,7 @@ async def test_resolve_of_an_old_anchor_uses_the_log_time_in_the_log(owner: str)
         assert cluster.nodes[owner].groups.state_machine(group).state.log_time_ms - DEDUPE_WINDOW_MS > 5
 
 
+@pytest.mark.long
 @virtual_time
 async def test_unknown_request_is_rejected_by_the_next_leader() -> None:
     """The log time of the next leader can be lower, but not lower than in the log."""
@@ -93,6 +95,7 @@ async def test_unknown_request_is_rejected_by_the_next_leader() -> None:
         assert caught.value.reason == "REQUEST_EXPIRED"
 
 
+@pytest.mark.long
 @virtual_time
 async def test_aborted_request_stays_aborted_under_the_next_leader() -> None:
     """The outcome was in the log before it was returned."""
@@ -145,6 +148,7 @@ async def test_invalid_input_is_rejected(fields: dict[str, Any], reason: str) ->
         assert cluster.requests == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trouble", [NOT_SENT, REQUEST_LOST, REPLY_LOST])
 @virtual_time
 async def test_lost_resolve_is_retried(trouble: str) -> None:
@@ -172,6 +176,7 @@ async def test_resolve_works_on_a_full_disk() -> None:
         assert (await resolve(cluster, key, anchor)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_full_table_says_nothing_about_a_lost_attempt() -> None:
     """That attempt may arrive when there is room again."""

@@ -71,6 +71,7 @@ async def test_wrong_leader_costs_one_redirect() -> None:
         assert [target for _, target, _ in cluster.requests] == [wrong, leader, leader]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trouble", [NOT_SENT, REQUEST_LOST, REPLY_LOST])
 @virtual_time
 async def test_read_goes_to_another_replica_if_the_leader_fails(trouble: str) -> None:
@@ -103,6 +104,7 @@ async def test_command_keeps_its_id_and_anchor_after_a_failover() -> None:
         assert len({tuple(request.propose.commands) for _, _, request in cluster.requests}) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trouble", [NOT_SENT, REQUEST_LOST, REPLY_LOST])
 @virtual_time
 async def test_command_is_applied_once_if_its_leader_fails(trouble: str) -> None:
@@ -130,6 +132,7 @@ async def test_command_leaves_a_draining_leader() -> None:
         assert {target for _, target, _ in cluster.requests} == {"b", "c"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cut_off", "alive"), [({"b"}, "2"), ({"b", "c"}, "1")])
 @virtual_time
 async def test_no_quorum_error_counts_replicas(cut_off: set[str], alive: str) -> None:
@@ -218,6 +221,7 @@ async def test_unavailable_at_the_deadline_if_nothing_was_sent() -> None:
         assert len(cluster.requests) > 10
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_request_takes_one_more_hop_if_a_link_is_down() -> None:
     """The node that has named the leader passes it on. Without a connection it says so, and passes nothing on."""
@@ -242,6 +246,7 @@ async def test_a_request_takes_one_more_hop_if_a_link_is_down() -> None:
             assert [reply.failure.reason for reply in replies] == ["NOT_SENT"]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_isolated_gateway_says_so_at_once() -> None:
     """No attempt can succeed, so the client need not wait for it. Stale reads work. It serves as soon as it can."""
@@ -299,6 +304,7 @@ async def test_read_never_fails_with_in_doubt() -> None:
             await router.read(group, [key], cluster.clock.now() + 1.5)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_gateway_replaces_its_own_anchor_if_it_is_rejected() -> None:
     """It learns the log time from the error."""
@@ -312,6 +318,7 @@ async def test_gateway_replaces_its_own_anchor_if_it_is_rejected() -> None:
         assert len(cluster.requests_to("b", "propose")) == 2
 
 
+@pytest.mark.long
 @virtual_time
 async def test_gateway_chooses_a_recent_anchor() -> None:
     """This holds even if it has not contacted the group for long, because old anchors can't be resolved."""
@@ -334,6 +341,7 @@ async def test_gateway_never_chooses_the_anchor_zero() -> None:
         assert min(anchors_of(cluster, "b")) > 0
 
 
+@pytest.mark.long
 @virtual_time
 async def test_anchor_of_the_client_is_never_replaced() -> None:
     """If it is rejected, the request has expired."""
@@ -348,6 +356,7 @@ async def test_anchor_of_the_client_is_never_replaced() -> None:
             assert int(caught.value.details["log_time_ms"]) > 900_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("anchor_ms", [0, 2_000])
 @virtual_time
 async def test_in_doubt_if_the_anchor_is_rejected_after_a_lost_attempt(anchor_ms: int) -> None:

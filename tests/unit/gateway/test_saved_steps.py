@@ -84,6 +84,7 @@ async def test_a_repeated_prepare_reports_what_the_first_has_found() -> None:
         assert cluster.nodes["a"].gateway.coordinator.repeated == 0
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_repeated_prepare_under_another_catalog_ends_the_attempt() -> None:
     """The next attempt derives the entry in the new unique index, and claims it."""
@@ -119,6 +120,7 @@ async def test_a_write_that_needs_a_claim_is_not_logged_in_vain(monkeypatch) -> 
         assert gateway.coordinator.decided == decided
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_next_leader_reports_a_locked_record_whose_ttl_has_passed() -> None:
     """It has only taken the locks of the part. Its report must describe the record that the finish will change."""

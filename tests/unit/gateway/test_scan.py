@@ -52,6 +52,7 @@ def keys_in(found: list[kv_pb2.ScanResponse]) -> list[bytes]:
     return [record.key for page in found for record in page.records]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("descending", [False, True])
 @virtual_time
 async def test_pages_contain_every_selected_record_once_in_order(descending: bool) -> None:
@@ -92,6 +93,7 @@ async def test_records_are_complete_unless_only_keys_are_requested() -> None:
         assert page.topology_epoch == cluster.topology.epoch
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("descending", [False, True])
 @virtual_time
 async def test_size_of_a_page_is_limited(descending: bool) -> None:
@@ -182,6 +184,7 @@ async def test_invalid_scans_are_refused(count_only: bool) -> None:
         assert cluster.requests == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count_only", [False, True])
 @virtual_time
 async def test_missing_partitions_are_an_error_unless_allowed(count_only: bool) -> None:
@@ -238,6 +241,7 @@ async def test_answer_without_counts_is_an_error() -> None:
             await cluster.nodes[name].gateway.scan(request, cluster.deadline)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("descending", [False, True])
 @virtual_time
 async def test_segments_divide_the_keys_by_their_hash(descending: bool) -> None:

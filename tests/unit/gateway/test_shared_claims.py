@@ -19,6 +19,8 @@ from ringhold.node.statemachine.operations import Command, parse_command
 from ringhold.node.statemachine.steps import GRANTS_MAX
 from ringhold.node.storage.keyspace import escape
 
+pytestmark = pytest.mark.long
+
 
 def numbered(prefix: bytes, count: int = 40) -> dict[bytes, str]:
     return {b"%b%d" % (prefix, number): f"v{number}" for number in range(count)}

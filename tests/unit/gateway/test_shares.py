@@ -92,6 +92,7 @@ async def filled_client(cluster, user=None, **config):
     return client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("user", [None, READER])
 @pytest.mark.parametrize("descending", [False, True])
 @virtual_time
@@ -113,6 +114,7 @@ async def test_both_ways_give_the_same_pages_and_take_each_other_s_tokens(descen
             assert number > 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("counted_max", [1, 7, 40, 1_000])
 @virtual_time
 async def test_a_gateway_continues_a_count_that_the_leaders_have_begun(counted_max):
@@ -253,6 +255,7 @@ async def test_no_shares_are_asked_for_at_level_1_or_from_too_many_leaders(monke
         assert (await client.first_page(), client.shares) == (client.expected, [0])
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_hash_tag_goes_straight_to_its_leader():
     """Of a query, a scan and a count. That node asks no other."""

@@ -56,6 +56,7 @@ async def test_stale_read_uses_the_local_replica(behind_ms: int | None) -> None:
         assert cluster.requests == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("behind_ms", [0, 12, None])
 @virtual_time
 async def test_stale_read_uses_a_reachable_replica(behind_ms: int | None) -> None:
@@ -85,6 +86,7 @@ async def test_stale_read_tries_the_next_replica() -> None:
         assert leader_cache.get(group_of(cluster, key)) == before
 
 
+@pytest.mark.long
 @virtual_time
 async def test_stale_read_without_an_answer_is_unavailable() -> None:
     """One replica is needed, and the error counts the reachable ones."""
@@ -247,6 +249,7 @@ async def test_stale_page_without_leaders() -> None:
         assert [match.key for match in (await page(cluster)).matches] == keys
 
 
+@pytest.mark.long
 @virtual_time
 async def test_stale_page_tries_other_replicas() -> None:
     """Each group is read once, and the cached leaders do not change."""
@@ -259,6 +262,7 @@ async def test_stale_page_tries_other_replicas() -> None:
         assert [cluster.nodes["a"].leader_cache.get(group) for group in groups] == before
 
 
+@pytest.mark.long
 @virtual_time
 async def test_stale_page_with_missing_partitions() -> None:
     """P5: it is an error, or a partial page if that is allowed."""

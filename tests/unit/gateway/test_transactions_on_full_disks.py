@@ -10,6 +10,8 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("full", ["b", "c"], ids=["the home", "the part"])
 @virtual_time

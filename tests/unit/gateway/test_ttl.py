@@ -17,6 +17,8 @@ from ringhold.node.statemachine.operations import Command, encode_set_keeping_tt
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 
+pytestmark = pytest.mark.long
+
 GROUPS = range(1, PARTITIONS + 1)
 
 

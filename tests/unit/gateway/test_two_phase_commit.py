@@ -124,6 +124,7 @@ async def test_the_locks_of_a_dead_gateway_end_within_three_seconds(step: str, c
         await settled(cluster)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_gateway_that_cannot_reach_the_home_keeps_no_key_locked() -> None:
     """Its next attempt commits, because the one that was given up can no longer be decided."""
@@ -262,6 +263,7 @@ async def test_a_large_read_is_repeated_if_its_response_is_lost(step: str) -> No
         await settled(cluster)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_limit_on_reads_counts_all_partitions() -> None:
     """Each of them alone is within the limit."""
@@ -273,6 +275,7 @@ async def test_the_limit_on_reads_counts_all_partitions() -> None:
             await transact(cluster, then=[{"get": {"key": key}} for key in keys])
 
 
+@pytest.mark.long
 @virtual_time
 async def test_all_callers_on_few_accounts_finish_with_few_repeated_attempts() -> None:
     """Readers of all accounts are not starved either, and always find the total."""

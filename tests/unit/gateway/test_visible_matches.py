@@ -20,6 +20,8 @@ from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of
 
+pytestmark = pytest.mark.long
+
 USER = permissions_of("u", [Grant(right, prefix) for right in (Right.READ, Right.WATCH) for prefix in (b"a/", b"c/")])
 LIMITS = Limits(page_examined_max=40, page_counted_max=40, page_bytes_max=600)
 OWN = [

@@ -107,6 +107,7 @@ WRITES = st.tuples(
 )
 
 
+@pytest.mark.long
 @given(st.lists(WRITES | st.sampled_from(["read", "resume"]), max_size=40))
 def test_a_watch_gets_each_change_once_and_in_order(events: list[Any]) -> None:
     """Whenever it is read, whatever the tails have dropped, and also if it continues from its token elsewhere."""

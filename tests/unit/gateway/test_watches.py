@@ -132,6 +132,7 @@ async def test_a_waiting_watch_gets_what_it_selects(selection: dict[str, Any], k
         assert not any(each.HasField("previous") for each in changes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "size"), [(900, 10), (2, MIB)])
 @virtual_time
 async def test_a_watch_continues_elsewhere_after_a_failover(count: int, size: int) -> None:
@@ -151,6 +152,7 @@ async def test_a_watch_continues_elsewhere_after_a_failover(count: int, size: in
             assert versions == list(range(1, len(versions) + 1))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_watchers_share_the_requests_to_leaders() -> None:
     """These end some time after the last watcher."""
@@ -168,6 +170,7 @@ async def test_watchers_share_the_requests_to_leaders() -> None:
         assert not cluster.requests
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_partition_without_a_leader_is_an_error() -> None:
     """Silence would mean that nothing has changed. On the next stream, the other watches go on in the meantime."""
@@ -224,6 +227,7 @@ async def test_changes_are_recorded_only_for_watchers(monkeypatch: pytest.Monkey
             await watcher.page()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_damaged_change_is_read_from_another_replica() -> None:
     """The leader gives up its rows."""

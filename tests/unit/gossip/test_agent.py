@@ -147,6 +147,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
     await poll_until(holds)
 
 
+@pytest.mark.long
 async def test_three_nodes_detect_a_failure_and_a_restart() -> None:
     """All nodes list each other. A stopped node becomes DEAD, and ALIVE after its restart."""
     async with three_servers() as servers:

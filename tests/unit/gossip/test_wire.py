@@ -206,6 +206,7 @@ def test_garbage_is_refused_on_every_route() -> None:
                 decode_answer(route, body)
 
 
+@pytest.mark.long
 @given(st.sampled_from(ROUTES), st.recursive(st.none() | st.booleans() | st.floats() | st.text(), st.lists), st.text())
 def test_any_json_is_refused_with_a_wire_error(route: str, value: object, key: str) -> None:
     """No JSON causes another error."""

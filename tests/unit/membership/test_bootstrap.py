@@ -94,6 +94,7 @@ def many_founders(network: BootstrapNetwork, count: int) -> list[BootstrappingNo
     return [BootstrappingNode(network, name, expect=count, seeds=seeds) for name in names]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_many_waiting_founders_ask_only_a_few_others() -> None:
     """Each still reports which one is missing, and all form one cluster when it has started."""
@@ -113,6 +114,7 @@ async def test_many_waiting_founders_ask_only_a_few_others() -> None:
     await network.stop(*nodes)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_many_founders_create_no_cluster_while_one_node_has_one() -> None:
     """Most samples of the first seed miss that node."""
@@ -488,6 +490,7 @@ async def test_a_member_never_adopts_another_cluster() -> None:
     await network.stop(alone, other)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_seeds_are_contacted_until_each_has_answered() -> None:
     """The intervals between attempts grow."""

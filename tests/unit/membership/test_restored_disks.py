@@ -44,6 +44,7 @@ RESTARTS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restart", RESTARTS)
 @pytest.mark.parametrize("other_restarts", [False, True])
 @pytest.mark.parametrize("name", ["a", "b"])

@@ -375,6 +375,7 @@ def test_flags_of_serve() -> None:
     }
 
 
+@pytest.mark.long
 def test_the_former_name_of_bootstrap_expect() -> None:
     """`--expect` sets `bootstrap_expect`, unless `--bootstrap-expect` is given, too."""
     command_line = ["serve", "--data-dir=d", "--expect=1"]

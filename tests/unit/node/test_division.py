@@ -71,6 +71,7 @@ def test_a_process_gets_its_share(tmp_path: Path) -> None:
     assert (third.snapshot_bytes_per_s_max, third.disk_reserve_bytes) == (16 * MIB, 1_000)
 
 
+@pytest.mark.long
 def test_auto_fits_the_memory_but_keeps_replicas(tmp_path: Path) -> None:
     """A process that has left is not kept."""
     assert count_processes(machine(tmp_path, "--processes auto", 1_023)) == 1
@@ -105,6 +106,7 @@ def test_a_wrong_number_is_refused(tmp_path: Path, value: str) -> None:
         machine(tmp_path, f"--processes={value}")
 
 
+@pytest.mark.long
 def test_the_doctor_checks_all_processes(tmp_path: Path) -> None:
     """Their ports, and that none with replicas is left out."""
     grpc, http, *_ = free_ports(6)

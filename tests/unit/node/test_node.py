@@ -126,6 +126,7 @@ async def test_a_single_node_serves_stops_and_restarts() -> None:
     assert world.failures == []
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_stop_at_any_moment_of_the_start_is_clean() -> None:
     """While the node creates the cluster, opens its groups or elects leaders. The next start succeeds, too."""
@@ -246,6 +247,7 @@ async def test_a_failure_during_the_start_is_reported() -> None:
     assert tasks_left() == set()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_node_with_an_old_topology_fetches_the_new_one_from_any_member() -> None:
     """If the first member that reports a newer epoch is unreachable, the node asks the next one."""

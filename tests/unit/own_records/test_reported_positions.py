@@ -97,6 +97,7 @@ numbers = st.integers(0, 2**64 - 1)
 positions = st.builds(EnginePosition, numbers, numbers)
 
 
+@pytest.mark.long
 @given(st.builds(ReportedPosition, numbers, numbers, positions, st.binary(min_size=16, max_size=16)))
 def test_a_reported_position_is_the_same_in_hellos_and_on_disk(reported: ReportedPosition) -> None:
     """Both encodings are reversible."""

@@ -40,6 +40,7 @@ async def test_nodes_connect_over_tls(folder: Path, client_auth: bool) -> None:
         await exchange_heartbeats(a, b)
 
 
+@pytest.mark.long
 async def test_distant_nodes_connect(folder: Path) -> None:
     """At round trips of 150 ms the handshakes take longer than the pause between two attempts."""
     async with two_peers(folder, "a", "b") as (a, b), relay_to(int(b.address.grpc.rpartition(":")[2]), 0.15) as relay:
@@ -79,6 +80,7 @@ async def test_no_stream_without_tls(folder: Path) -> None:
         await b.stop()
 
 
+@pytest.mark.long
 async def test_a_hello_with_a_wrong_certificate_changes_nothing(folder: Path) -> None:
     """Its generation is not recorded, so the real node, which has a lower one, is still accepted."""
     impostor = await start("a", generation=1_000, secrets=authenticator(tls=tls_of(folder, "c", client_auth=True)))

@@ -91,6 +91,7 @@ async def test_the_name_is_tried_after_a_failure() -> None:
         assert targets == ["10.0.0.1:1", "b.test:1", "10.0.0.1:1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["b", "c"])
 async def test_the_certificate_is_verified_at_a_learned_address(tmp_path: Path, owner: str) -> None:
     """All streams reach the peer without DNS, but only if it has the certificate of its name."""

@@ -344,6 +344,7 @@ async def test_an_answer_with_a_lower_generation_is_refused() -> None:
         await b.crash()
 
 
+@pytest.mark.long
 async def test_websockets_carry_all_streams_and_end_with_their_tethers() -> None:
     """Requests and heartbeats stop when the gRPC port does, so that a leader that can't send snapshots is replaced."""
     async with peers("a", "b") as (a, b):
@@ -356,6 +357,7 @@ async def test_websockets_carry_all_streams_and_end_with_their_tethers() -> None
         assert not a.raft.ended
 
 
+@pytest.mark.long
 async def test_the_last_frames_of_a_stopping_node_arrive() -> None:
     """The end of the tether overtakes them. They may be the replies to writes."""
     async with peers("a", "b") as (a, b):
@@ -508,6 +510,7 @@ async def test_a_stopped_transport_refuses_hellos() -> None:
         assert await hello_status(b.address, hello) is grpc.StatusCode.PERMISSION_DENIED
 
 
+@pytest.mark.long
 async def test_large_frames_are_accepted() -> None:
     """The default limits of the libraries are lifted between nodes."""
     async with peers("a", "b") as (a, b):
@@ -555,6 +558,7 @@ async def hello_is_accepted(peer: Peer, kind: Kind) -> bool:
     return await hello_status(peer.address, HELLO, kind) is grpc.StatusCode.OK
 
 
+@pytest.mark.long
 async def test_a_transport_stops_even_if_a_call_swallows_the_cancellation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -46,6 +46,7 @@ async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatc
         closed.set()
 
 
+@pytest.mark.long
 async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
     """`write_now` can't wait for room, so its rest goes on in the background, and the stream is writable after it."""
     messages, received, is_done = [b"small", bytes(32_000_000), b"last"], [], asyncio.Event()

@@ -26,6 +26,8 @@ from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.node.storage.engine import Engine
 from ringhold.ring.topology import SYSTEM_GROUP
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=["sqlite", "rocksdb"])
 def engine_kind(request: pytest.FixtureRequest) -> str:

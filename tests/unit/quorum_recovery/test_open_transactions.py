@@ -24,6 +24,8 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, group_of, state_key
 from ringhold.ring.placement import initial_topology
 
+pytestmark = pytest.mark.long
+
 DAY_MS = 86_400_000
 
 

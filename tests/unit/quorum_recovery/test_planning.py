@@ -49,6 +49,7 @@ def test_one_of_three_replicas_becomes_the_only_voter() -> None:
     assert describe_replicas(plan, group) == ["name-b: last entry 12 of term 4, applied 11, best copy"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("incoming", "outgoing"), [("abcde", "abc"), ("abc", "abcde")])
 @pytest.mark.parametrize(
     ("survivors", "verdict"),
@@ -99,6 +100,7 @@ def test_the_latest_topology_is_used() -> None:
     assert make_plan(report("b", newer)).topology.epoch == 9 + EPOCH_INCREASE
 
 
+@pytest.mark.long
 def test_the_best_replica_has_the_newest_log() -> None:
     """The greater last term decides, then the greater last index, then the order of preferred leaders."""
     for left, right, best in (
@@ -127,6 +129,7 @@ def test_a_group_with_a_surviving_majority_loses_nothing() -> None:
     assert "nothing is lost" in explain_verdict(plan, plan.groups[PARTITION])
 
 
+@pytest.mark.long
 def test_every_majority_of_the_new_voters_has_the_newest_log() -> None:
     """Three of five replicas survive. Only the one with the newest log may have all committed entries."""
     for last_indexes, voters, learners in (
@@ -144,6 +147,7 @@ def test_every_majority_of_the_new_voters_has_the_newest_log() -> None:
         assert group.configuration == members(voters, learners)
 
 
+@pytest.mark.long
 def test_every_majority_of_the_new_voters_has_all_committed_entries() -> None:
     """For all sizes of a group up to 7, all numbers of survivors, and logs of three lengths."""
     for voters in range(1, 8):
@@ -183,6 +187,7 @@ def test_a_damaged_replica_is_replaced() -> None:
     )
 
 
+@pytest.mark.long
 def test_a_newer_log_without_rows_is_reported() -> None:
     """Its entries can't be applied, because the rows before them are damaged."""
     plan = make_plan(
@@ -195,6 +200,7 @@ def test_a_newer_log_without_rows_is_reported() -> None:
     assert "name-a has entries up to 20, but its copy is not healthy" in explain_verdict(plan, group)
 
 
+@pytest.mark.long
 def test_a_partition_without_a_healthy_replica_is_lost() -> None:
     """Its targets answer DATA_LOSS, and the data on their disks is kept."""
     for health in (ReplicaHealth.DAMAGED, ReplicaHealth.INSTALLING, ReplicaHealth.GONE):
@@ -237,6 +243,7 @@ def test_a_partition_without_known_replicas_restarts_like_a_new_one() -> None:
     assert set(group.configuration.voting_nodes) == {"a", "b"}
 
 
+@pytest.mark.long
 def test_a_lost_system_group_restarts_without_the_flag() -> None:
     """It needs no --restart-empty, because every node knows the topology."""
     known = topology("abcdef")
@@ -247,6 +254,7 @@ def test_a_lost_system_group_restarts_without_the_flag() -> None:
     assert system.configuration.voting_nodes == plan.topology.system_voters
 
 
+@pytest.mark.long
 def test_the_system_group_has_an_odd_number_of_voters() -> None:
     """1, 3 or 5, both in the topology and in the configuration."""
     for last_indexes, voters, learners in (
@@ -275,6 +283,7 @@ def test_a_replica_with_an_old_id_is_destroyed() -> None:
     assert group.task_for("a") is ReplicaTask.DESTROY
 
 
+@pytest.mark.long
 def test_a_learner_with_the_newest_log_becomes_a_voter() -> None:
     """Other learners stay learners."""
     best = copy("abc", learners="de", last=30)
@@ -365,6 +374,7 @@ def test_a_node_with_data_loss_does_not_count_for_a_majority() -> None:
     assert "name-b: last entry 10 of term 2, applied 9, node has lost data" in describe_replicas(plan, group)
 
 
+@pytest.mark.long
 def test_a_majority_without_data_loss_loses_nothing() -> None:
     """Even if the replica with data loss has the newest log. It is replaced."""
     others = [report(node_id, topology("abc")) for node_id in "ac"]
@@ -378,6 +388,7 @@ def test_a_majority_without_data_loss_loses_nothing() -> None:
     assert (other.verdict, other.best_node, other.task_for("b")) == (GroupVerdict.UNCERTAIN, "b", ReplicaTask.KEEP)
 
 
+@pytest.mark.long
 def test_a_replica_with_data_loss_is_used_if_it_is_the_newest() -> None:
     """The explanation names the data loss."""
     plan = make_plan(report("a", topology("abc"), copy("abc", last=5)), report_with_data_loss("b", copy("abc", last=8)))

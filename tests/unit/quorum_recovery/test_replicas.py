@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 from random import Random
 
+import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.ring_nodes import node_record
 from support.rows import set_of
@@ -24,6 +25,8 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
+
+pytestmark = pytest.mark.long
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 GROUP = 1

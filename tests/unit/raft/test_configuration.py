@@ -26,6 +26,7 @@ def test_at_most_one_voter_may_change_at_a_time() -> None:
         assert new.may_follow(old) == is_allowed
 
 
+@pytest.mark.long
 def test_the_quorums_of_consecutive_configurations_share_a_voter() -> None:
     """For all plain and joint configurations of four nodes, and both ways to count (section 4.3)."""
     subsets = [each for count in range(1, 5) for each in combinations("abcd", count)]

@@ -226,12 +226,14 @@ def test_a_node_gets_its_share_back_the_later_the_more_often_it_was_vacated(
     assert loads(decision.after)["a"] >= (9 if decision.reinstated else 0)
 
 
+@pytest.mark.long
 def test_a_flapping_node_is_taken_back_if_another_one_can_not_be_healed_without_it() -> None:
     """Its long wait would leave the partitions with two replicas."""
     decision = decide(evidence(vacated("a b c d", 5), {"b": DUE}, {"a": 60}))
     assert verdict(decision) == "reinstate a; b TOO_FEW_NODES!"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dead", "expected"), [("g", "g ZONE_SILENT!; a RETURNING"), ("b", "reinstate a; b ZONE_SILENT!")]
 )

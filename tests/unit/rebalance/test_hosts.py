@@ -36,6 +36,7 @@ def voters_on_the_way(after: Topology, group: int, voters: tuple[str, ...], rng:
         yield voters
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_no_host_has_two_of_three_voters(seed: int) -> None:
     """In no group, the system group included. Two of four occur only until the next step, which removes one of them."""

@@ -144,6 +144,7 @@ async def test_changed_attributes_are_committed() -> None:
         assert (x.grpc_address, x.zone, x.weight, x.state) == ("elsewhere:1", "z9", 2, NodeState.JOINING)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_new_node_replaces_a_dead_node_with_the_same_name() -> None:
     """When the old one has been DEAD or LEFT for a minute, it becomes REMOVED in the epoch that admits the new one."""
@@ -215,6 +216,7 @@ async def test_a_node_that_takes_the_name_of_another_does_not_block_others() -> 
         await eventually(lambda: node.store.topology.node_by_name("unique") is not None)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_refused_proposal_is_repeated() -> None:
     """Whether nothing was appended or the outcome is unknown, the loop continues and tries again."""

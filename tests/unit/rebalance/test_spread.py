@@ -63,6 +63,7 @@ def check_way(voters: list[str], targets: list[str], dead: Collection[str] = ())
         assert len(voters) >= voters_min
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "after"), [*product(range(3, 10), repeat=2)])
 def test_every_step_survives_the_losses_that_the_start_and_the_end_survive(before: int, after: int) -> None:
     for rng in map(Random, range(8)):

@@ -15,6 +15,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.node import RunningNode
 from ringhold.node.replication.disk_admission import ROOM_SHARE
 
+pytestmark = pytest.mark.long
+
 LARGE = bytes(100 * KIB)
 SHORT, FOR_DELETES, NOTHING = DISK_RESERVE_BYTES - 1, DISK_RESERVE_BYTES // 5, 0
 """Free bytes: below the reserve, in its last quarter, and none."""

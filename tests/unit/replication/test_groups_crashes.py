@@ -3,6 +3,7 @@
 import asyncio
 from random import Random
 
+import pytest
 from simulation.world.loop import simulate
 from support.rows import delete_of, set_of
 from support.single_node_groups import entries_of, leading_groups, open_groups, propose, rows_of, unapplied_entries
@@ -12,6 +13,8 @@ from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig, Replication
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.memory import MemoryEngine
+
+pytestmark = pytest.mark.long
 
 
 class Writer:

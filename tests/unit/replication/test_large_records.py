@@ -25,6 +25,8 @@ from ringhold.node.statemachine.operations import (
 )
 from ringhold.node.storage.memory import MemoryEngine
 
+pytestmark = pytest.mark.long
+
 VALUE = bytes(64 * KIB)
 KEYS = [b"%02d" % number for number in range(90)]
 CONFIG = GroupsConfig(applier=ApplierConfig(work_max=2 * len(VALUE)))

@@ -20,6 +20,7 @@ def leads_any(nodes: GroupsCluster, name: str) -> bool:
     return any(map(replication.groups.is_leader, replication.groups.group_ids))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_leaderships_return_to_the_preferred_leader() -> None:
     """After a restart the node gets its groups back when it has caught up, without a pre-vote."""
@@ -35,6 +36,7 @@ async def test_leaderships_return_to_the_preferred_leader() -> None:
         ) == len(MANY)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_commands_during_a_transfer_have_a_known_outcome() -> None:
     """Each command is either applied or fails with NotLeader. The old leader commits what it has appended first."""
@@ -57,6 +59,7 @@ async def test_commands_during_a_transfer_have_a_known_outcome() -> None:
         assert sum(len(rows_of(nodes["n2"].engine, group)) for group in MANY) == number - len(refused)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_node_refuses_leadership_while_any_blocker_is_set() -> None:
     """It transfers all leaderships away, and gets them back when the last blocker is cleared."""
@@ -117,6 +120,7 @@ async def test_a_leadership_is_not_transferred_to_an_unsuitable_node(target: str
         await propose(nodes["n1"].replication, 1, set_of(b"more"), request_id=b"2")
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_leader_with_a_stuck_sync_transfers_its_leadership() -> None:
     """Another node leads within two seconds. The leadership returns some time after the disk has recovered."""

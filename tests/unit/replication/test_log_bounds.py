@@ -22,6 +22,8 @@ from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.rocksdb.engine import RocksdbEngine
 from ringhold.node.storage.rocksdb.options import RocksdbConfig
 
+pytestmark = pytest.mark.long
+
 KIB = 1024
 MIB = 1024 * KIB
 GROUPS = (1, 2, 3, 4)

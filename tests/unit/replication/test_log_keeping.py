@@ -1,5 +1,6 @@
 """How long log entries are kept: until every member has them, within limits (P8)."""
 
+import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
@@ -11,6 +12,8 @@ from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
+
+pytestmark = pytest.mark.long
 
 COMPACT_MIN = 8
 CONFIG = GroupsConfig(applier=ApplierConfig(compact_entries_min=COMPACT_MIN))

@@ -18,6 +18,8 @@ from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import WriteBatch
 
+pytestmark = pytest.mark.long
+
 BOUNDS = LogBounds(entries_max=40, bytes_max=32 * KIB, recent_s=2)
 CONFIG = GroupsConfig(replica=ReplicaConfig(log_bounds=BOUNDS), disk_reserve_bytes=MIB)
 

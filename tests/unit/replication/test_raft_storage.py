@@ -186,6 +186,7 @@ def test_a_start_does_not_read_the_entries_in_the_summary() -> None:
             log.entries(first, last, 1 << 20)
 
 
+@pytest.mark.long
 def test_an_old_summary_gives_the_log_that_the_entries_give() -> None:
     """After compactions and snapshots, also those of a release that does not know summaries."""
     for deleted in (range(1_500), range(2_950), range(2_960), [2_950], [2_970], [2_990], range(2_980, 3_001)):

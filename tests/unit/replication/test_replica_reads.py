@@ -100,6 +100,7 @@ async def test_a_stale_read_has_a_staleness_bound() -> None:
                 assert answer.behind_ms <= 1.1 * 3 * 150
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_staleness_bound_grows_without_a_leader() -> None:
     """It grows with the replica's own clock, with an allowance for clock drift."""
@@ -167,6 +168,7 @@ async def test_a_delayed_message_counts_from_when_it_was_sent() -> None:
         assert answer.behind_ms >= 2_000
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_idle_group_sends_no_messages() -> None:
     """Only heartbeats are sent, one for each pair of nodes, and the leases hold."""

@@ -37,6 +37,7 @@ def store(engine: Engine, collections: Iterable[Collection]) -> GroupState:
     return state
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["sqlite", "rocksdb"])
 @pytest.mark.parametrize(
     "collections",

@@ -153,6 +153,7 @@ async def fail_engine(fault: str, victim: str) -> None:
             assert set(rows_of(node.engine, 1)) | in_doubt == {b"k", b"more"}
 
 
+@pytest.mark.long
 def test_an_engine_failure_stops_only_its_own_node() -> None:
     """Leader or not, the node acknowledges nothing after a failed write or sync. The others continue."""
     for fault in ("fail_next_write", "fail_next_sync"):
@@ -160,6 +161,7 @@ def test_an_engine_failure_stops_only_its_own_node() -> None:
             simulate(fail_engine(fault, victim))
 
 
+@pytest.mark.long
 @virtual_time
 async def test_acknowledged_writes_survive_a_crash_of_all_nodes() -> None:
     """P1: a majority has the entries durably, and only a replica with these entries can be elected."""

@@ -118,6 +118,7 @@ def test_a_leaving_node_is_in_no_target() -> None:
     assert decommission(after, "n0002") is after
 
 
+@pytest.mark.long
 def test_recommission_restores_the_targets() -> None:
     """If no replica has moved yet, every group gets its former targets."""
     for count in [2, 3, 5, 9]:

@@ -53,6 +53,7 @@ def test_other_counts_are_refused() -> None:
             check_partition_count(partitions)
 
 
+@pytest.mark.long
 def test_hashing_does_not_load_uhashring() -> None:
     """The client imports this module."""
     code = "import sys, ringhold.ring.hashing, ringhold.ring.topology; print('uhashring' in sys.modules)"

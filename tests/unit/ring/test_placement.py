@@ -53,6 +53,7 @@ def test_the_placement_of_a_small_cluster_never_changes() -> None:
     assert place(node_records(4, zones=2), 8, 3) == GOLDEN
 
 
+@pytest.mark.long
 def test_placements_never_change() -> None:
     """Neither between releases nor with the order of the nodes."""
     for nodes, partitions, replication_factor, expected in [
@@ -65,6 +66,7 @@ def test_placements_never_change() -> None:
         assert digest(place(nodes[::-1], partitions, replication_factor)) == expected
 
 
+@pytest.mark.long
 def test_the_placement_does_not_depend_on_the_hash_seed() -> None:
     """For any PYTHONHASHSEED, with and without previous targets."""
     code = (
@@ -103,6 +105,7 @@ def _ids(nodes: Sequence[NodeRecord], *positions: int) -> set[str]:
     return {nodes[at].id for at in positions}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", SIZES)
 def test_balance_up_to_1000_nodes(count: int) -> None:
     """With equal weights the numbers of leaders differ by at most 2, and no node exceeds 1.1 times its share."""
@@ -116,6 +119,7 @@ def test_balance_up_to_1000_nodes(count: int) -> None:
         assert max(loads(nodes, targets)) <= ceil(partitions * replicas * 11 / (10 * count))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", SIZES)
 def test_adding_a_node_moves_its_share(count: int) -> None:
     """No other replicas move, and leaders stay balanced."""
@@ -131,6 +135,7 @@ def test_adding_a_node_moves_its_share(count: int) -> None:
         assert max(led(nodes, after)) - min(led(nodes, after)) <= 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", SIZES[1:])
 def test_removing_a_node_moves_its_share(count: int) -> None:
     """Almost no other replicas move."""
@@ -153,6 +158,7 @@ def test_the_share_of_a_node_follows_its_weight() -> None:
     assert moves(before, place(nodes[:-1], 256, 3, before)) <= ceil(1.1 * 256 * 3 * 3 / 24)
 
 
+@pytest.mark.long
 def test_growing_to_30_nodes_and_back_keeps_the_balance() -> None:
     """Nodes are added and removed one by one."""
     sizes = [*range(1, 31), *range(29, 0, -1)]
@@ -188,6 +194,7 @@ def test_a_node_with_twice_the_weight_has_twice_the_load() -> None:
     assert led(nodes, targets) == [64, *[32] * 6]
 
 
+@pytest.mark.long
 def test_no_node_holds_a_partition_twice() -> None:
     """Not even with a large weight. The others share the rest."""
     nodes = [node_record("a", weight=100), *(node_record(name) for name in "bcde")]
@@ -288,6 +295,7 @@ def test_a_fourth_node_gets_its_share_and_nothing_else_moves() -> None:
         assert all(set(new) - {"n0003"} <= set(old) for old, new in zip(before, after, strict=True))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("zones", [1, 3])
 def test_doubling_the_number_of_nodes_moves_half_of_the_replicas(zones: int) -> None:
     """No replica moves between the old nodes."""

@@ -174,6 +174,7 @@ def test_warnings_about_avoidable_sharing_and_overload() -> None:
     )
 
 
+@pytest.mark.long
 def test_hypothetical_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     """They have hosts of their own, are in the smallest zones, and get unused names."""
     nodes = [replace(node, name=f"new-{at + 1}") for at, node in enumerate(node_records(4, zones=3))]

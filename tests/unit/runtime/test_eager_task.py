@@ -76,6 +76,7 @@ async def test_a_cancellation_is_never_lost(is_ready: bool) -> None:
     assert task.done()
 
 
+@pytest.mark.long
 async def test_an_error_that_a_cancellation_overtakes_is_not_logged() -> None:
     """A caller gives up just when its request fails, as when both reach their deadline."""
     loop, logged = asyncio.get_running_loop(), []

@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.long
+
 COLLECTIONS_MAX = 20
 """With Python's default threshold, the imports of the command line cause about 75."""
 

@@ -13,6 +13,8 @@ from support.virtual_time import end_tasks, pass_time, virtual_time
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.reclaiming import reclaim_memory
 
+pytestmark = pytest.mark.long
+
 
 class Cycle:
     def __init__(self):

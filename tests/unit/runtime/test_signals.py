@@ -70,6 +70,7 @@ def test_signal_handlers_are_installed_first() -> None:
     assert {"asyncio", "dataclasses", "typer", "grpc", "ringhold.node.cli.app"}.isdisjoint(loaded)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_signal_during_the_start(number: signal.Signals, tmp_path: Path) -> None:
     """A node that is reading its settings exits immediately with code 0."""
@@ -79,6 +80,7 @@ def test_signal_during_the_start(number: signal.Signals, tmp_path: Path) -> None
         assert (node.returncode, node.communicate()[1]) == (0, b"")
 
 
+@pytest.mark.long
 def test_node_stops_when_its_parent_ends(tmp_path: Path) -> None:
     """With `--stop-with-stdin`, which `ringhold dev` uses, a node stops when its stdin closes."""
     settings = tmp_path / "settings.toml"
@@ -90,6 +92,7 @@ def test_node_stops_when_its_parent_ends(tmp_path: Path) -> None:
         assert node.wait(10) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("command", "code"), [("serve --config", 0), ("import --key id --format csv", 128 + 15)])
 def test_process_1(command: str, code: int, tmp_path: Path) -> None:
     """In a container, SIGTERM ends a starting node and every other command."""

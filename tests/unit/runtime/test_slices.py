@@ -63,6 +63,7 @@ def finishing_functions(source):
                 yield function.name
 
 
+@pytest.mark.long
 def test_a_node_runs_no_computation_to_its_end():
     """Use `yield from` or `with_pauses`. An exception needs a bound on its work that no user can raise."""
     paths = [*ROOT.glob("node/**/*.py"), *ROOT.glob("api/_internal/**/*.py")]

@@ -154,6 +154,7 @@ async def scrub_sole_voter(damage: str) -> None:
         assert not replication.replica_set.is_replica_lost(GROUP)
 
 
+@pytest.mark.long
 def test_damaged_rows_of_a_sole_voter_are_reported_and_kept() -> None:
     """There is no other replica to rebuild them from. Each scrub reports them again."""
     for damage in ROW_DAMAGES:
@@ -175,6 +176,7 @@ async def scrub_replica(damage: str, node: str) -> None:
         assert (await scrubbed(engine, replication)).unreported_damage == []
 
 
+@pytest.mark.long
 def test_damaged_rows_are_rebuilt_from_another_replica() -> None:
     """One finding is enough. The rest of the group is skipped, and other groups are not affected."""
     for damage in ROW_DAMAGES:
@@ -253,6 +255,7 @@ async def test_a_damaged_log_entry_in_memory_is_rewritten() -> None:
         await eventually(nodes.is_settled)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_damaged_log_entry_that_is_applied_is_deleted() -> None:
     """The log is compacted up to this entry, and the later ones stay."""
@@ -316,6 +319,7 @@ async def scrub_during_writes(seed: int) -> None:
         assert (await scrubbed(engine, replication)).damage_found == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 5), marks=pytest.mark.exhaustive)])
 def test_concurrent_writes_are_not_reported_as_damage(seeds: range) -> None:
     """Records are written, deleted and get other index entries during a slow scrub."""
@@ -340,6 +344,7 @@ class ClosingEngine(MemoryEngine):
         return view
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_group_whose_view_was_closed_is_verified_but_not_counted() -> None:
     """Damage is still found, and the result says that the group was not counted."""
@@ -352,6 +357,7 @@ async def test_a_group_whose_view_was_closed_is_verified_but_not_counted() -> No
         assert "b'key:299'" in (await scrubbed(engine, replication)).unreported_damage[0].description
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_slow_scrub_keeps_no_view_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """The engine keeps replaced data for an open view, so a slow scrub does not count large groups."""
@@ -456,6 +462,7 @@ async def test_a_background_scrub_with_slow_reads_leaves_the_loop_to_requests(mo
         assert 1 / 20 < sum(reads_s) / (loop.time() - began) <= 1 / 16
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts some time after the node and pauses between two scrubs."""
@@ -478,6 +485,7 @@ async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> 
         running.cancel()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_the_background_scrub_waits_for_snapshots() -> None:
     """It reads nothing during snapshot transfers, and then continues."""
@@ -499,6 +507,7 @@ async def test_the_background_scrub_waits_for_snapshots() -> None:
         running.cancel()
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_requested_scrub_interrupts_the_background_scrub() -> None:
     """A second request is refused. The background scrub continues when the request has ended or was cancelled."""
@@ -558,6 +567,7 @@ async def test_a_stopping_node_ends_a_requested_scrub() -> None:
             await anext(request)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_rows_that_a_snapshot_replaces_are_not_reported() -> None:
     """While a snapshot is being installed, rows are missing."""
@@ -579,6 +589,7 @@ async def reports_of(scrubs: AsyncGenerator[ScrubProgress, None]) -> list[ScrubP
     return [report async for report in scrubs]
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_requested_scrub_reports_its_progress() -> None:
     """Each damaged record is reported once. The last report lists the replicas that are being rebuilt."""

@@ -55,6 +55,7 @@ def write(engine: MemoryEngine, key: bytes, stored: bytes | None) -> None:
     engine.write(batch)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_each_kind_of_row_is_read_and_counted() -> None:
     """A flipped bit, another content and a missing row are found. So is a wrong counter in the state."""
@@ -78,6 +79,7 @@ async def test_each_kind_of_row_is_read_and_counted() -> None:
         assert second.startswith(f"the prepared parts should have {state.prepared_bytes} bytes")
 
 
+@pytest.mark.long
 @virtual_time
 async def test_rows_are_verified_if_they_cannot_be_counted_in_time() -> None:
     """The group then counts as uncounted."""

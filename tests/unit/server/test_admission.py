@@ -11,6 +11,7 @@ from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("factor", [3, 10])
 @pytest.mark.parametrize(
     ("lane", "size", "capacity"), [("writes", 2_500, 100), ("batches", 25_000, 10), ("queries", 20, 50)]
@@ -42,6 +43,7 @@ async def test_an_election_is_no_overload(lane: str, capacity: int) -> None:
     await others
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_partition_without_a_leader_does_not_throttle_the_others() -> None:
     """A quarter of the requests wait until their deadlines, and the node is half busy with the rest."""
@@ -59,6 +61,7 @@ async def test_a_partition_without_a_leader_does_not_throttle_the_others() -> No
     assert max(each.seconds for each in healthy if each.started_at > 10) < 0.3
 
 
+@pytest.mark.long
 @virtual_time
 async def test_slow_commits_get_more_concurrency() -> None:
     """Behind a slow disk or link the node is idle, so its limit grows until no request waits."""
@@ -68,6 +71,7 @@ async def test_slow_commits_get_more_concurrency() -> None:
     assert max(each.seconds for each in requests if each.started_at > 2) < 0.41
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_modest_caller_does_not_wait_behind_a_greedy_one() -> None:
     """Callers take turns, so it waits only for requests that run."""
@@ -145,6 +149,7 @@ async def test_a_request_whose_caller_has_gone_leaves_nothing(has_turn: bool) ->
     assert (node.lane.running_cost, node.admission.bytes.used, node.lane.waiting) == (0, 0, {})
 
 
+@pytest.mark.long
 @virtual_time
 async def test_only_the_caller_with_a_long_queue_is_refused_unreceived() -> None:
     node = BusyNode(capacity=100)

@@ -67,6 +67,7 @@ def test_its_files_are_small_installed_and_licensed() -> None:
     )
 
 
+@pytest.mark.long
 def test_a_node_starts_without_it() -> None:
     """Neither the pages nor the library of the templates are imported."""
     code = "import sys, ringhold.node.process.servers; print(*sys.modules)"
@@ -91,6 +92,7 @@ def test_a_session_outlasts_the_change_of_a_secret_but_not_its_time() -> None:
     assert [session_in(each, SECRETS, 0) for each in ("", "a", "ä", cookie[4:])] == [None] * 4
 
 
+@pytest.mark.long
 @given(st.permutations(range(ENDED_SESSIONS_MAX + 8)))
 def test_no_ended_session_returns_when_the_list_is_full(order: list[int]) -> None:
     """Later sessions go on. The list goes with its token, and an empty one is not encoded: 0.2.0 would reject it."""
@@ -105,6 +107,7 @@ def test_no_ended_session_returns_when_the_list_is_full(order: list[int]) -> Non
     assert "ended_sessions" not in rules.changed([RevokeToken(token.id)]).document()
 
 
+@pytest.mark.long
 def test_ended_sessions_take_no_room_from_users_and_tokens() -> None:
     """Those of many tokens are merged, the oldest first. None of them returns, and later sessions go on."""
     tokens = [Token(sha256(b"%d" % number).digest(), "root") for number in range(1_200)]
@@ -121,6 +124,7 @@ def test_ended_sessions_take_no_room_from_users_and_tokens() -> None:
     assert rules.changed(roles).encoded_bytes > ACCESS_BYTES_MAX
 
 
+@pytest.mark.long
 @given(st.binary() | TRICKY.map(b"".join))
 @example("\xa0\\".encode())
 def test_any_bytes_return_from_a_form(content: bytes) -> None:
@@ -154,6 +158,7 @@ def test_thousands_of_partitions_make_no_larger_picture() -> None:
     assert (len(shown.status.moves), shown.move_count, shown.status.moves[0].partition) == (12, 3_900, 3_999)
 
 
+@pytest.mark.long
 async def test_without_users_it_checks_names_and_certificates_and_edits_at_level_1() -> None:
     """A public name may be one that an attacker points at the node. No request keeps a part of the limits."""
     async with rest_node() as node:
@@ -186,6 +191,7 @@ def test_negative_stages_of_a_faulty_node_are_left_out():
     assert stage_spans(cluster_pb2.RequestStages(queue_s=1.0, sync_s=-1.0)) == [("queue", 1.0, 0.0, 100.0)]
 
 
+@pytest.mark.long
 async def test_a_count_that_takes_long_leaves_the_tree_pending() -> None:
     """Asking again accepts an older count, so that the node need not begin another one."""
 

@@ -31,6 +31,7 @@ def saved(notation: Notation, text: str) -> bytes:
     return finished(edited_value(notation, typed_value(notation, text.replace("\n", "\r\n"))))
 
 
+@pytest.mark.long
 @given(DOCUMENTS, st.sampled_from([(",", ":"), (", ", ": ")]))
 def test_json_is_indented_as_python_does_it(document, separators) -> None:
     """In the view and in the form, which stores the same bytes again."""
@@ -81,6 +82,7 @@ def test_a_long_string_is_cut_between_its_escapes(shift: int) -> None:
     assert cell == "x" * shift + "😀" * (80 - shift) + "…"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("element", ["1", "[]", "NaN", '"\\u202e"'])
 def test_a_large_value_is_shown_in_part(element: str) -> None:
     """Its beginning is still indented."""

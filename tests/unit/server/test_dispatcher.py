@@ -120,6 +120,7 @@ async def test_a_watch_without_room_is_refused_also_if_its_client_has_gone():
     assert (calls.counters.in_flight, calls.counters.finished) == (0, {(method.name, "OVERLOADED"): 1})
 
 
+@pytest.mark.long
 async def test_an_ended_call_does_not_wait_for_the_garbage_collector():
     """Its caller refers to it. gRPC refuses all calls of a connection on which too many old ones still exist."""
 

@@ -11,6 +11,8 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
 from ringhold.node.server.metrics.call_counters import NO_METHOD, CallCounters
 
+pytestmark = pytest.mark.long
+
 GET = "ringhold.v1.KV/Get"
 NOTICED_S = 4.0
 

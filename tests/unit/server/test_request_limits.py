@@ -12,6 +12,8 @@ from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.ring.access import AccessRules, Token, User
 
+pytestmark = pytest.mark.long
+
 RULES = AccessRules().changed([User("root", ("admin",)), User("nobody"), Token(sha256(b"t").digest(), "nobody")])
 GET, LARGE_SET = {"get": {"key": b"k"}}, {"set": {"key": b"k", "value": bytes(MIB)}}
 

@@ -16,6 +16,8 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
 
+pytestmark = pytest.mark.long
+
 LIMITS = Limits(requests_in_flight_max=500)
 CONNECTIONS = 12
 CALLS_PER_CONNECTION = LIMITS.streams_per_connection_max - 1

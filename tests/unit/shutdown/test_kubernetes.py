@@ -82,6 +82,7 @@ async def test_a_rotated_token_is_used(fake: FakeKubernetes) -> None:
 TEMPORARY: list[Failure] = [status(500), status(503), status(429), status(401), connection_reset]
 
 
+@pytest.mark.long
 async def test_temporary_failures_are_retried(fake: FakeKubernetes) -> None:
     """The API server restarts, is overloaded, or does not know the newest token yet."""
     for failure in TEMPORARY:
@@ -90,6 +91,7 @@ async def test_temporary_failures_are_retried(fake: FakeKubernetes) -> None:
     assert len(fake.paths) == 2 * len(TEMPORARY)
 
 
+@pytest.mark.long
 async def test_retries_end_after_the_time_limit(fake: FakeKubernetes) -> None:
     """The wait ends however the API server fails, also if it never answers."""
     for failure in (*TEMPORARY, no_answer):
@@ -162,6 +164,7 @@ async def test_missing_and_damaged_account_files_are_named(fake: FakeKubernetes,
 needs_openssl = pytest.mark.skipif(not has_openssl(), reason="needs the command openssl")
 
 
+@pytest.mark.long
 @needs_openssl
 async def test_tls_trusts_the_authority_of_the_service_account(tmp_path: Path) -> None:
     """Also an authority without key identifiers, as older clusters have."""
@@ -170,6 +173,7 @@ async def test_tls_trusts_the_authority_of_the_service_account(tmp_path: Path) -
         assert await api_of(fake).fetch() == StatefulSet(5)
 
 
+@pytest.mark.long
 @needs_openssl
 async def test_no_request_is_sent_to_an_untrusted_server(tmp_path: Path) -> None:
     """The certificate is signed by another authority, or `ca.crt` is unusable or missing."""

@@ -20,6 +20,8 @@ from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 
+pytestmark = pytest.mark.long
+
 ROW_SIZES = {
     "small": [40] * 120_000,
     "usual": [4_000] * 4_000,
@@ -63,7 +65,6 @@ class OneCopy:
         return not self.is_sending
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("sizes", ROW_SIZES)
 @pytest.mark.parametrize("server", SERVERS)
 async def test_a_copy_goes_on_after_its_connection_has_broken_with_full_windows(server, sizes, monkeypatch):

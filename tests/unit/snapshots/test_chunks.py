@@ -78,6 +78,7 @@ def split(engine: MemoryEngine, after: bytes = b"") -> list[list[Row]]:
     return pieces
 
 
+@pytest.mark.long
 @given(cuts=st.sets(st.integers(0, len(ROWS))))
 def test_chunks_contain_the_same_rows_wherever_they_are_divided(cuts: set[int]) -> None:
     """The receiver gets all rows in any case."""
@@ -216,6 +217,7 @@ def test_a_damaged_state_is_rejected() -> None:
             group_state_of(make_chunk(7, [], 0, state=state, is_last=True))
 
 
+@pytest.mark.long
 @given(
     sizes=st.lists(st.sampled_from([0, 1, 100, 5_000, 40_000, 70_000, 200_000]), max_size=30),
     data=st.data(),

@@ -114,6 +114,7 @@ async def test_the_number_of_snapshots_sent_at_once_is_limited(monkeypatch: pyte
             assert (await anext(three)).rows
 
 
+@pytest.mark.long
 @virtual_time
 async def test_groups_are_installed_one_after_the_other() -> None:
     """The other groups wait for their turn."""
@@ -135,6 +136,7 @@ async def test_groups_are_installed_one_after_the_other() -> None:
         assert (most, nodes["n3"].installer.counts.aborted) == (1, 0)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_broken_stream_can_be_resumed_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only by the same node for the same group. Then the view is closed."""
@@ -191,6 +193,7 @@ async def test_a_view_that_the_engine_closed_is_refused(monkeypatch: pytest.Monk
         assert sender.open_copies == 0
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_larger_snapshot_is_not_installed_on_a_full_disk() -> None:
     """The replica keeps its old rows. A later installation succeeds when there is space again."""
@@ -205,6 +208,7 @@ async def test_a_larger_snapshot_is_not_installed_on_a_full_disk() -> None:
         await eventually(nodes.is_settled)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_installation_is_aborted_if_the_disk_becomes_full(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node continues to run. A later installation succeeds when there is space again."""
@@ -228,6 +232,7 @@ async def test_an_installation_is_aborted_if_the_disk_becomes_full(monkeypatch: 
         await eventually(nodes.is_settled)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_an_installation_ends_if_its_replica_is_destroyed() -> None:
     """No more rows are written, because another replica may take the place of the destroyed one."""

@@ -27,6 +27,8 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.memory import MemoryEngine
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(autouse=True, scope="module")
 def _small_limits():

@@ -15,6 +15,8 @@ from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.peers.transport import SessionEnded
 from ringhold.node.snapshots import chunks, installer, progress
 
+pytestmark = pytest.mark.long
+
 STALLED_S = 15.0
 RECORDS = 100
 VALUE_BYTES = 2_000

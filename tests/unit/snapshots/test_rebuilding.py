@@ -31,6 +31,8 @@ from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.topology import SYSTEM_GROUP
 
+pytestmark = pytest.mark.long
+
 CONFIG = GroupsConfig(
     applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds.fixed(entries_max=20))
 )

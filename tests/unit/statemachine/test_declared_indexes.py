@@ -34,6 +34,7 @@ def wrapped(request_id, key, value):
     return wrap_command(command, 1, finished(additions_to(parse_command(command).operations, DERIVER, {"i"})))
 
 
+@pytest.mark.long
 @given(st.lists(st.none() | st.booleans() | st.integers() | st.text(max_size=20), max_size=20), st.booleans())
 def test_each_distinct_element_has_an_entry(elements, is_escaped):
     """Whatever the escapes, the entries are the encoded elements that are not null."""
@@ -52,6 +53,7 @@ def test_a_value_beyond_the_limits_is_refused(field):
         DERIVER.entries(b"k", b'{"a": {"b": %b}}' % field)
 
 
+@pytest.mark.long
 @given(st.integers(1, 2 * DEPTH_MAX), st.integers(0, 80), st.text('[]{}"\\a', max_size=9))
 def test_only_brackets_outside_of_strings_count_for_the_depth(depth, before, text):
     """Wherever the deepest one is."""
@@ -120,6 +122,7 @@ def test_replacing_many_entries_takes_linear_time(monkeypatch):
     assert 0 < len(comparisons) <= 4 * 128
 
 
+@pytest.mark.long
 @given(st.booleans(), st.integers(0, 100), st.binary(max_size=3))
 def test_a_mangled_command_is_rejected_or_applies(is_catalog, at, other):
     """No bytes stop a replica (P11)."""

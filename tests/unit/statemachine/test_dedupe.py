@@ -68,6 +68,7 @@ def test_users_with_the_same_request_id_do_not_meet() -> None:
     assert check_outcomes(group.rows, GROUP) == []
 
 
+@pytest.mark.long
 def test_a_request_is_applied_once_whichever_attempts_name_its_user() -> None:
     """In every order with its Resolves and another user's requests. A final answer is true, and stays so."""
     own = list(product((ANN, BELOW_LEVEL, NO_USERS), (ADD, b"")))

@@ -112,6 +112,7 @@ def test_an_unknown_operation_is_refused(operation: str) -> None:
         parse_command(Command(b"id", 7, bytes.fromhex(operation)).encode())
 
 
+@pytest.mark.long
 @given(st.binary(max_size=3), st.integers(0, 1 << 63), st.binary(max_size=3), indexes)
 def test_rows_are_read_as_they_were_written(
     value: bytes, version: int, key: bytes, entries: list[tuple[str, bytes]]

@@ -76,6 +76,7 @@ def replay(entries, pause_at_work, *, restarts=False):
     return rows.rows, outcomes
 
 
+@pytest.mark.long
 @given(entries=ENTRIES, pause_at_work=st.integers(1, 400))
 def test_pauses_change_neither_rows_nor_outcomes(entries, pause_at_work):
     """Any entries, paused at any size, give what they give without a pause."""

@@ -72,6 +72,7 @@ def all_pages(engine, groups, spec, times=NO_TTL):
         spec = spec.with_source(bounds=rest)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_the_pages_have_each_live_match_once_and_in_order_whatever_ends_them(seed, monkeypatch):
     dice = random.Random(seed)
@@ -119,6 +120,7 @@ def test_a_page_tests_few_records_beyond_its_last_match(index):
     assert 491 <= page.examined < 650
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("index", ["", "i"])
 def test_large_records_are_tested_one_in_a_slice_and_once_and_a_page_ends_by_their_size(index, monkeypatch):
     for module in (filtered_queries, queries):

@@ -13,6 +13,8 @@ from ringhold.node.statemachine.derivation import additions_to
 from ringhold.node.statemachine.operations import Command, encode_delete, encode_set, parse_command, wrap_command
 from ringhold.node.storage.keyspace import escape
 
+pytestmark = pytest.mark.long
+
 CATALOG = Catalog(version=1, entries=[{"id": 1, "name": "i", "fields": ["a"], "is_unique": True}])
 KEYS = st.sampled_from([b"k", b"l"])
 TEXTS = st.sampled_from([b"x", b"y"])

@@ -13,6 +13,7 @@ def stored(value, expiry_ms=0):
     return add_checksum(StoredRecord(value, 1, 1, [("i", b"x")], expiry_ms).encode())
 
 
+@pytest.mark.long
 def test_each_match_passes():
     matched = ruled_out = 0
     for cases in map(Cases, range(150)):

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine
@@ -81,6 +82,7 @@ KEYS = st.sampled_from([bytes([number]) for number in range(8)])
 VALUES = st.binary(max_size=4)
 
 
+@pytest.mark.long
 @given(st.dictionaries(KEYS, VALUES), st.dictionaries(KEYS, st.none() | VALUES), st.integers(1, 8), st.integers(0, 9))
 def test_a_scan_does_not_depend_on_what_is_written_already(stored, changes, limit, bytes_max):
     """Replicas cut their batches at different places, and must find the same rows."""

@@ -248,6 +248,7 @@ engine.close()
 """
 
 
+@pytest.mark.long
 async def test_the_last_release_opens_the_files(tmp_path):
     """A node can go back after deletes and compactions, and come forward again."""
     with closing(RocksdbEngine(tmp_path, RocksdbConfig(idle_s=0, garbage_bytes_min=1))) as engine:
@@ -266,6 +267,7 @@ def filter_bytes(engine):
     return int(re.search(r"filter block size=(\d+)", tables)[1])
 
 
+@pytest.mark.long
 async def test_tables_of_another_program_get_filters(tmp_path):
     """Earlier releases open the database like this. Their tables are rewritten once, however few rows were deleted."""
     config = RocksdbConfig(idle_s=0, garbage_bytes_min=1)

@@ -126,6 +126,7 @@ def quiet(engine: SqliteEngine) -> None:
         engine._file.log._checkpoint.result()
 
 
+@pytest.mark.long
 async def test_wal_stays_small_with_syncs(engine: SqliteEngine, tmp_path: Path) -> None:
     """It is restarted regularly, also if views are opened for a short time."""
     longest = 0
@@ -151,6 +152,7 @@ def test_wal_stays_small_without_syncs(engine: SqliteEngine, tmp_path: Path) -> 
     assert engine.get(b"last") == b"%d" % (number - 1)
 
 
+@pytest.mark.long
 def test_open_view_is_closed_when_the_wal_is_too_long(engine: SqliteEngine, tmp_path: Path) -> None:
     """At `wal_bytes_max` the view is closed, and the WAL becomes small again."""
     engine.write(batch_number(0))

@@ -36,6 +36,7 @@ def filled() -> Watched:
     return engine
 
 
+@pytest.mark.long
 async def test_deletes_exactly_the_ranges() -> None:
     """Rows between two ranges remain."""
     engine = filled()

@@ -82,6 +82,7 @@ def test_keys_that_are_longer_than_a_bound(engine):
         assert view.scan(b"n", long + b"2", limit=9) == [(long + b"1", b"1")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_views_match_a_dict_while_their_bounds_move(tmp_path, seed):
     """With runs of tombstones and deleted ranges in many tables, which later writes and compactions change."""
@@ -129,6 +130,7 @@ def test_a_drained_queue_is_polled_without_its_tombstones(engine, reverse):
     assert poll() == [b"queue/"]
 
 
+@pytest.mark.long
 def test_gaps_hide_no_row_from_any_view(tmp_path, monkeypatch):
     """Old and new views scan random ranges between random writes, and each finds what a dictionary had."""
     for name, value in {"SCANS_PER_SEARCH": 2, "GAPS_PER_PREFIX_MAX": 3, "CHANGES_PER_SWEEP": 500}.items():

@@ -24,6 +24,8 @@ from ringhold.node.storage.engine import EngineDamaged, EngineFailed, WriteBatch
 from ringhold.node.storage.sqlite.engine import SqliteEngine
 from ringhold.node.storage.sqlite.settings import KIB, MIB, SqliteConfig
 
+pytestmark = pytest.mark.long
+
 SMALL = SqliteConfig(checkpoint_bytes=256 * KIB, step_bytes=16 * KIB)
 LARGE_ROWS = {b"large-%02d" % number: Random(number).randbytes(100 * KIB) for number in range(40)}
 BOTH_FILES = pytest.mark.parametrize("is_old_file", [False, True], ids=["new file", "file of format 2"])

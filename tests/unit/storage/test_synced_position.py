@@ -264,6 +264,7 @@ async def count_detected_losses(kind: type[SequencedEngine], rng: Random, count:
     return lost
 
 
+@pytest.mark.long
 @virtual_time
 async def test_no_loss_is_reported_if_only_unsynced_batches_are_lost() -> None:
     """This holds even if the stored position is lost or damaged as well."""

@@ -161,6 +161,7 @@ def test_other_authorities_are_refused(tmp_path: Path) -> None:
         CertificateAuthority.load(tmp_path)
 
 
+@pytest.mark.long
 def test_a_ca_of_another_tool_signs_for_a_given_cluster(tmp_path: Path) -> None:
     """With an RSA key and a key identifier of its own kind. Neither a user nor the CA of another cluster can."""
     key, now = rsa.generate_private_key(65537, 2048), current_time()

@@ -83,6 +83,7 @@ def test_keys_are_in_no_text(tmp_path: Path) -> None:
     assert "PRIVATE KEY" not in repr(credentials)
 
 
+@pytest.mark.long
 def test_a_node_with_unusable_files_does_not_start(tmp_path: Path) -> None:
     """`serve` ends with one line, before it creates a node. So does a certificate for another name."""
     folder = certificates(tmp_path / "certs", "n-1", "n-2")

@@ -210,6 +210,7 @@ async def test_keys_that_grpc_cannot_use_are_refused(tmp_path: Path, kind: str, 
     assert tls.credentials.certificate == before
 
 
+@pytest.mark.long
 def test_the_recommended_keys_are_accepted(tmp_path: Path) -> None:
     """The error and the guide name them. P-256 is the kind that `ringhold certs` creates."""
     folder = certificates(tmp_path / "certs", "n-1")

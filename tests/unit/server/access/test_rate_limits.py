@@ -64,6 +64,7 @@ def test_charges_compute_the_rights_once_for_the_same_rules(monkeypatch) -> None
     assert node.wait_s(SET) == 0
 
 
+@pytest.mark.long
 def test_a_user_gets_its_rate_and_one_second_in_advance() -> None:
     """However long it was idle, and however often it asks. Another user of the role has its own."""
     node, admitted = Node(), 0

@@ -13,6 +13,8 @@ from ringhold.node.server.grpc.completion_queue import QueueEvent
 from ringhold.node.server.grpc.queue_poller import QueuePoller
 from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
+pytestmark = pytest.mark.long
+
 CALLS = 200
 
 

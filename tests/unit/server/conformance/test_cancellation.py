@@ -97,6 +97,7 @@ async def has_begun(handlers: Handlers, count: int) -> bool:
     return handlers.began >= count
 
 
+@pytest.mark.long
 async def test_storm_of_cancellations(make_server: MakeServer) -> None:
     """Thousands of calls that are cancelled at random moments leave no handler and no call behind."""
     handlers = Handlers()

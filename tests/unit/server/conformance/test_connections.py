@@ -101,6 +101,7 @@ async def received(call: "grpc.aio.UnaryStreamCall[bytes, bytes]") -> bool:
         return False
 
 
+@pytest.mark.long
 async def test_servers_can_be_started_and_stopped_repeatedly(make_server: MakeServer) -> None:
     """With and without calls, in one process."""
     for number in range(20):
@@ -141,6 +142,7 @@ async def test_address_in_use(make_server: MakeServer) -> None:
         await other.stop(None)
 
 
+@pytest.mark.long
 async def test_a_thousand_connections(make_server: MakeServer) -> None:
     """Each has a call in progress. All are answered."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -170,6 +172,7 @@ async def test_a_thousand_connections(make_server: MakeServer) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_openssl(), reason="TLS WAS NOT TESTED: the command openssl is missing")
 async def test_tls(make_server: MakeServer, tmp_path: Path) -> None:
     """The handler learns that the connection is encrypted. A client without TLS is refused."""

@@ -16,6 +16,7 @@ async def echo(request: bytes, _: Context) -> bytes:
     return request
 
 
+@pytest.mark.long
 async def test_random_bytes(make_server: MakeServer) -> None:
     """In place of HTTP/2, of its frames, or of the content of frames."""
     rng = random.Random(1)

@@ -27,6 +27,7 @@ async def repeat(request: bytes, __: Context) -> AsyncIterator[bytes]:
         yield request
 
 
+@pytest.mark.long
 async def test_all_kinds_of_streams(make_server: MakeServer) -> None:
     """Messages arrive completely and in order, from generators and from handlers that read and write."""
     async with serving(
@@ -120,6 +121,7 @@ async def test_back_pressure(make_server: MakeServer) -> None:
         call.cancel()
 
 
+@pytest.mark.long
 async def test_reads_and_writes_at_the_same_time(make_server: MakeServer) -> None:
     """One task of a handler may read while another one writes, as those between nodes do."""
 

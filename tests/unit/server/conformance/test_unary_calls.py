@@ -109,6 +109,7 @@ async def test_messages_above_the_limit(make_server: MakeServer) -> None:
         assert await served.unary("Echo")(bytes(1_000)) == bytes(1_000)
 
 
+@pytest.mark.long
 async def test_compressed_messages(make_server: MakeServer) -> None:
     """They are accepted. The limit of a message is that of its decompressed size."""
     received: list[int] = []

@@ -12,6 +12,8 @@ from ringhold.node.server.grpc import grpc_choice
 from ringhold.node.server.grpc.grpc_choice import fastest_server, self_test_failure
 from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(autouse=True)
 def _unknown_version(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:

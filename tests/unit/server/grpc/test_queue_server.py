@@ -124,6 +124,7 @@ def expect(error, use):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "use",
     [
@@ -165,6 +166,7 @@ with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
 """
 
 
+@pytest.mark.long
 def test_failure_of_the_thread_ends_the_process() -> None:
     """Otherwise the node would run, but answer no gRPC call."""
     command = [sys.executable, "-c", FAILING_THREAD]
@@ -198,6 +200,7 @@ async def main(waiting):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loop", ["NodeEventLoop", "None"])
 @pytest.mark.parametrize("waiting", [0, 3])
 def test_process_that_ends_without_a_stop(waiting: int, loop: str) -> None:

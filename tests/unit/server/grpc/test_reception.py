@@ -93,6 +93,7 @@ async def test_few_requests_may_be_unfinished(monkeypatch, implementation, path,
         await asyncio.gather(*codes)
 
 
+@pytest.mark.long
 @SERVERS
 async def test_streams_of_nodes_have_no_limit_after_their_hello(implementation):
     """More of them stay open than strangers have places."""
@@ -117,6 +118,7 @@ async def end_of(call):
     return "OK"
 
 
+@pytest.mark.long
 @SERVERS
 async def test_streams_of_watches_end_when_memory_is_short(monkeypatch, implementation):
     """Any of them may hold an unfinished request. A few are spared, and go on."""
@@ -192,6 +194,7 @@ async def test_http_does_not_count_finished_requests_or_rest_bodies():
             assert await reader.readuntil(b"%d bytes\n" % size)
 
 
+@pytest.mark.long
 async def test_refused_calls_are_freed_without_the_garbage_collector():
     """Otherwise gRPC refuses all further calls of the connection, and an idle node never collects."""
 

@@ -90,6 +90,7 @@ async def test_a_user_gets_no_aggregate_of_keys_that_it_may_not_read():
         assert (own["total"]["count"], own["examined"]) == (11, 11)
 
 
+@pytest.mark.long
 @virtual_time
 async def test_a_part_whose_reply_was_lost_counts_once_and_a_missing_one_is_an_error():
     async with small_cluster("a", "b", "c", limits=SMALL_PAGES) as cluster:

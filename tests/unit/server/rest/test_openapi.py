@@ -1,5 +1,7 @@
 """The OpenAPI document and the reference page say what the routes do."""
 
+import pytest
+
 from ringhold.node.server.rest.parsing import ParameterParser
 from ringhold.node.server.rest.problems import STATUS_BY_CODE, STATUS_BY_REASON
 from ringhold.node.server.rest.routes import ROUTES
@@ -8,6 +10,7 @@ from scripts import openapi
 REFERENCE = openapi.DOCUMENT.parents[1] / "docs" / "reference" / "rest.md"
 
 
+@pytest.mark.long
 def test_the_document_is_fresh() -> None:
     """It is what the routes and models give."""
     assert openapi.DOCUMENT.read_text() == openapi.document(), "run `make openapi`"

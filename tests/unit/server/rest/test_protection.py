@@ -39,6 +39,7 @@ def test_the_routes_cover_the_data_api() -> None:
     assert all(problem_json(error_for(reason, "")).status >= 400 for reason in CLASS_BY_REASON)
 
 
+@pytest.mark.long
 async def test_each_route_needs_a_token_and_a_right() -> None:
     """Refusals are in the audit log and the metrics, under the method of the route."""
     operation = [{"op": "delete", "key": "k"}]
@@ -72,6 +73,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
         assert (refused.status, b"must not be in a URL" in refused.body, b"root" in refused.body) == (400, True, False)
 
 
+@pytest.mark.long
 async def test_answers_have_only_what_the_user_may_read() -> None:
     """A watch ends when its right is revoked."""
     async with rest_node(rules=RULES) as node, node.connect() as watcher:
@@ -155,6 +157,7 @@ async def test_slow_senders_use_only_their_own_share() -> None:
         assert (await node.ask("PUT /v1/kv/a/2", b"v", ROOT)).status == 200
 
 
+@pytest.mark.long
 async def test_an_answer_that_is_not_read_ends_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Until then it is counted in the size of its JSON, and the requests after it wait."""
     async with rest_node() as node, node.connect() as client:
@@ -169,6 +172,7 @@ async def test_an_answer_that_is_not_read_ends_its_connection(monkeypatch: pytes
         assert node.calls.counters.finished["ringhold.v1.KV/Get", "OK"] < 10
 
 
+@pytest.mark.long
 async def test_pipelined_requests_run_in_order() -> None:
     """Also if there are more than the node reads ahead."""
     async with rest_node() as node, node.connect() as client:

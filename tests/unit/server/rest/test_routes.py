@@ -116,6 +116,7 @@ async def test_a_request_with_an_id_takes_effect_once(node: RestNode) -> None:
     assert (await node.ask("GET /v1/kv/n")).body == b"3"
 
 
+@pytest.mark.long
 async def test_an_unknown_outcome_can_be_resolved() -> None:
     """The problem has what Resolve needs."""
     async with rest_node("a", "b") as node:
@@ -290,6 +291,7 @@ async def test_a_watch_resumes_after_its_last_event(node: RestNode) -> None:
         assert (json.loads(event["data"])["reason"], await client.event()) == ("DRAINING", None)
 
 
+@pytest.mark.long
 async def test_a_watch_of_an_index_entry(node: RestNode) -> None:
     """An id belongs to its selection. A watch that can't begin has a status."""
     async with node.connect() as client:
@@ -301,6 +303,7 @@ async def test_a_watch_of_an_index_entry(node: RestNode) -> None:
     assert (await node.ask(f"GET /v1/watch?key=k&after={last_id}")).problem == (422, "BAD_WATCH_TOKEN")
 
 
+@pytest.mark.long
 async def test_wrong_input_changes_nothing(node: RestNode) -> None:
     """400 is for what contradicts the OpenAPI document, 422 for the rest. The message names what is wrong."""
     many = ", ".join(f"i={number}" for number in range(33))

@@ -62,6 +62,7 @@ async def test_head_is_get_without_a_body(node):
         assert (await client.answer()).body == b"v"
 
 
+@pytest.mark.long
 async def test_index_entries_are_omitted_only_where_they_would_not_arrive(node):
     """A copy of the headers without them is refused."""
     entries = [f"i={number:02}{'x' * 1000}" for number in range(32)]
