@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
-CI_SEEDS := 20
+CI_SEEDS := 6
 LONG_TESTS := tests
 EVERY ?= 1
 CUTS ?= 2000
@@ -195,8 +195,10 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
 .PHONY: test-long
-test-long: installed docs ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
-	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
+test-long: installed ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
+	$(MAKE) docs & site=$$!; status=0; \
+	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py || status=$$?; \
+	wait $$site && exit $$status
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS)
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py

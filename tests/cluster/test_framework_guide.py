@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long
-
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "django-and-celery.md"
 SETTINGS, DJANGO, CELERY = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
 
@@ -36,6 +34,7 @@ def test_django(shared_one, tmp_path):
     check_output(SETTINGS + setup + DJANGO, shared_one, tmp_path)
 
 
+@pytest.mark.long
 def test_celery(shared_one, tmp_path):
     """With a broker in memory, the chord has the result that the comment says."""
     assert CELERY.count("amqp://") == 1

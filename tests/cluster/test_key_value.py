@@ -10,6 +10,8 @@ from support.polling import poll_until
 
 from ringhold import AsyncClient, InvalidRequest
 
+pytestmark = pytest.mark.long
+
 NAMES = ("a", "a/b", "a%2Fb", "a-", "{a}", "#", "\0", "Köln 🙂", "\udc80", "x" * 5_000, "x" * 5_001)
 VALUES = ({}, {"n": 2**70, "none": None}, {"text": "\0ü\ud800", "nested": [{"x": 1.5}, (True,)]})
 
@@ -29,7 +31,6 @@ def comparable(result):
     return [comparable(each) for each in result] if isinstance(result, list) else result
 
 
-@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:A configured store is unstable")
 async def test_random_operations_answer_like_the_reference(store):
     """For odd and long names of keys and collections, with and without a TTL, also one beyond Ringhold's longest."""
@@ -70,7 +71,6 @@ async def test_many_entries_and_their_removal(store, ringhold_client):
     assert list(ringhold_client.scan(keys_only=True)) == [b"other"]
 
 
-@pytest.mark.long
 async def test_expired_and_wrong_entries_leave_no_record(store, ringhold_client):
     """A TTL may be shorter than a millisecond. What can't be stored raises an error."""
     from key_value.aio.errors import InvalidTTLError, SerializationError

@@ -8,6 +8,8 @@ from textwrap import indent
 import pytest
 from support.nodes import NodeProcess
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = sorted((ROOT / "examples" / "patterns").glob("*.py"))
 

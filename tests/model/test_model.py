@@ -16,8 +16,8 @@ pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text", "ig
 
 SEEDS = range(30)
 SEEDS_BY_TIER = [
-    *SEEDS[:8],
-    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[8:]),
+    *SEEDS[:6],
+    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[6:]),
     *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(30, 130)),
 ]
 
