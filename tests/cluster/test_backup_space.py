@@ -84,7 +84,7 @@ def test_an_abandoned_instant_is_shown_until_it_ends(node, client, run):
     assert "\nringhold_abandoned_instants 1" in page("/metrics")
     for shown in (" ".join(run("doctor", "cluster").out.decode().split()), page("/")):
         assert "1 backup or export has abandoned a snapshot" in shown
-        assert "wait until its snapshot ends" in shown
+        assert "wait until its snapshot expires" in shown
     assert run("health").code == 0
     client.admin.backups.end(begun.instant)
     wait_until(lambda: "\nringhold_abandoned_instants 0" in page("/metrics"), "the instant has ended")

@@ -40,7 +40,7 @@ HEALTH_ADVICE = {
     "FROZEN": "Unless another cluster has taken its place, run `ringhold backup unfreeze`.",
     "STANDBY": "`ringhold backup promote` makes it a normal cluster.",
     "STANDBY_INCOMPLETE": "Unless it still runs, repeat `ringhold backup restore --follow`.",
-    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its snapshot ends.",
+    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its snapshot expires.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
     "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
