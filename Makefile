@@ -194,21 +194,28 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 	for _ in $$(seq "$$(getconf _NPROCESSORS_ONLN)"); do while :; do :; done & done; \
 	for _ in $$(seq $(RUNS)); do $(MAKE) test; done
 
+# In a variable, because `make --dry-run` runs every line that names $(MAKE).
+BUILD_SITE = $(MAKE) docs
+
 .PHONY: test-long
 test-long: installed ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
-	$(MAKE) docs & site=$$!; status=0; \
+	$(BUILD_SITE) & site=$$!; status=0; \
 	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py || status=$$?; \
 	wait $$site && exit $$status
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS)
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
+# A release runs all exhaustive tests of these files, because it promises upgrades from every earlier release.
+UPGRADE_TESTS := tests/releases/test_stopped_clusters.py tests/cluster/test_rolling_upgrade.py \
+	tests/cluster/test_upgrade_from_level_2.py
 # Hosts x nodes on each.
 LARGE_CLUSTERS := 4x3 8x3
 
 .PHONY: test-exhaustive
 test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
 	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --timeout=1800 --durations=25 \
-		--ignore=$(NEEDS_ALL_CORES) tests
+		$(addprefix --ignore=,$(NEEDS_ALL_CORES) $(UPGRADE_TESTS)) tests
+	$(PYTEST) $(SIDE_BY_SIDE) -m exhaustive --every=1 $(UPGRADE_TESTS)
 	for size in $(LARGE_CLUSTERS); do LARGE_CLUSTER=$$size $(PYTEST) -m exhaustive $(NEEDS_ALL_CORES); done
 
 .PHONY: test-properties

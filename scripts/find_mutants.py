@@ -21,8 +21,8 @@ pytest_add_cli_args_test_selection = ["ringhold/tests/unit/raft", "ringhold/test
 
 [tool.pytest.ini_options]
 pythonpath = ["ringhold/tests"]
-addopts = ["--import-mode=importlib", "-m", "not long and not exhaustive", "-p", "no:cacheprovider", "-p", "no:xdist"]
-markers = ["long: takes more than ten seconds"]
+addopts = ["--import-mode=importlib", "-m", "not exhaustive", "-p", "no:cacheprovider", "-p", "no:xdist"]
+markers = ["long: too slow for the quick tier"]
 asyncio_mode = "auto"
 asyncio_default_fixture_loop_scope = "function"
 """

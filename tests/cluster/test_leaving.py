@@ -44,7 +44,8 @@ def pods(tmp_path: Path, fake: FakeKubernetes) -> Iterator[Sequence[NodeProcess]
 def kubernetes_nodes(fake: FakeKubernetes, folder: Path, count: int, **variables: str) -> Sequence[NodeProcess]:
     """Nodes that use the API server. The StatefulSet has as many replicas."""
     fake.scale(count, SET, start=1)
-    nodes = node_processes(folder, count, [*fake.arguments, *FEW_PARTITIONS])
+    partitions = FEW_PARTITIONS if count <= 4 else ()  # each node must get several replicas
+    nodes = node_processes(folder, count, [*fake.arguments, *partitions])
     for node in nodes:
         node.environment = {**fake.variables, **variables}
     return nodes

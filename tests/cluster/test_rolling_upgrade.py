@@ -27,16 +27,10 @@ def restart_with(cluster, node, release):
 
 @pytest.mark.exhaustive
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    ("engine", "going_back", "pace"),
-    [
-        pytest.param("sqlite", 3, 1.0, marks=pytest.mark.exhaustive),
-        pytest.param("rocksdb", 1, 0.25, marks=pytest.mark.long),
-    ],
-)
-def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back, pace):
+@pytest.mark.parametrize(("engine", "going_back"), [("sqlite", 3), ("rocksdb", 1)])
+def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back):
     """No operation fails and the history is linearizable, through the upgrade, the way back and the raised level."""
-    with changing_cluster(tmp_path, 3, "--partitions", "8", "--engine", engine, release=FORMAT_2, pace=pace) as cluster:
+    with changing_cluster(tmp_path, 3, "--partitions", "8", "--engine", engine, release=FORMAT_2) as cluster:
         first, second, third = nodes = cluster.nodes[:]
         restart_with(cluster, first, None)
         shown = ringhold(first, "status").stdout
