@@ -78,6 +78,8 @@ class ClusterReport:
         leaders = {led.group: led for each in self.descriptions.values() for led in each.led_groups}
         lagging = {}
         for node, described in self.descriptions.items():
+            if node in self.stalled:  # it makes no progress, which is a problem of its own
+                continue
             for group, applied_index in described.catching_up.items():
                 led = leaders.get(group)
                 if group not in self.led or node not in self.voters_of(group) or (node, group) in self.unhealthy:
