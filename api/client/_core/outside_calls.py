@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from ..._internal.keys import prefix_end
 from ...errors import InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TransactRequest
-from .hints import warn_program
 
 if TYPE_CHECKING:
     from .read_sets import ReadSet
@@ -80,9 +79,15 @@ def current_run() -> FunctionRun | None:
     return None if run is None or run.reads.has_ended else run
 
 
+def warn(message: str) -> None:
+    from .hints import warn_program  # an application without warnings starts faster
+
+    warn_program(message)
+
+
 def note_query() -> None:
     if current_run() is not None:
-        warn_program(QUERY_OUTSIDE)
+        warn(QUERY_OUTSIDE)
 
 
 def note_writes(routing: "Routing", keys: Iterable[bytes], *, only_creates: bool = False) -> None:
@@ -92,7 +97,7 @@ def note_writes(routing: "Routing", keys: Iterable[bytes], *, only_creates: bool
         return
     written = list(keys)
     if written:
-        warn_program(WRITE_OUTSIDE)
+        warn(WRITE_OUTSIDE)
     while run is not None:
         # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
         is_harmless = only_creates and not any(map(run.reads.depends_on, written))
@@ -111,7 +116,7 @@ def note_mutation(routing: "Routing", request: Any) -> None:
 def note_bulk_write(keys: KeyRange) -> None:
     run = current_run()
     if run is not None:
-        warn_program(WRITE_OUTSIDE)
+        warn(WRITE_OUTSIDE)
     while run is not None:
         run.ranges.append(keys)
         run = run.outer
