@@ -52,7 +52,7 @@ def aggregate_records(
     skip_invalid: Annotated[bool, option("--skip-invalid", "Skip unusable values, such as a string in a sum.")] = False,
     groups_max: Annotated[int | None, option("--groups-max N", "Allow N groups. Default: 10000.", min=1)] = None,
 ) -> None:
-    """Compute counts, sums, averages, minimums and maximums, optionally by group.
+    """Compute counts, sums, averages, minimums and maximums.
 
     Results are exact. For a number that is stored as a string, write `total:number`. `-o csv` prints one row per group.
     """

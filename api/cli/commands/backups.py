@@ -105,7 +105,7 @@ class KeepFlags(NamedTuple):
 app = Commands("Cluster")
 group = app.group(
     "backup",
-    "Back up and restore the cluster, including point-in-time recovery.",
+    "Back up and restore the cluster, also to a point in time.",
     "ringhold backup create /var/backups/ringhold",
     "ringhold backup list s3://backups/shop",
 )
