@@ -96,6 +96,7 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
         assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 
+@pytest.mark.exhaustive
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
     with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
@@ -112,6 +113,7 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         assert formats_of([joining]) == [5]
 
 
+@pytest.mark.exhaustive
 def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
     """A restarted node has no lease on its rules, and gets one although the leader does not know the request for it."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "1"])

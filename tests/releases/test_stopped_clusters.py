@@ -110,7 +110,7 @@ def test_the_refusal_of_format_1_names_the_upgrade(command, tmp_path):
     assert "ringhold upgrade" in done.stderr.splitlines()[-1]
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_earlier_release_serves_a_reverted_cluster(engine, tmp_path):
     """The way back also works after the upgraded cluster has run."""

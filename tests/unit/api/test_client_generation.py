@@ -25,7 +25,7 @@ def test_a_docstring_about_asyncio_needs_a_blocking_form() -> None:
     source = SOURCE.read_text()
     assert "await" not in blocking(source)
     with pytest.raises(SystemExit, match="Await the result"):
-        blocking(source.replace("not yet acquired.", "not yet acquired. Await the result."))
+        blocking(source + '\n"""Await the result."""\n')
 
 
 def test_a_phrase_that_no_longer_occurs_is_an_error() -> None:

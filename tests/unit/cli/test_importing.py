@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.exports import workbook
@@ -264,6 +265,18 @@ def rows(count: int) -> str:
     return "".join(f'{{"id": {number}}}\n' for number in range(1, count + 1))
 
 
+def wait_until_blocked(process: "subprocess.Popen[str]") -> None:
+    """Python handles a signal that arrives just before a blocking read only when that read returns."""
+    watched = psutil.Process(process.pid)
+    switches = []
+
+    def has_slept_since_last_poll() -> bool:
+        switches.append(watched.num_ctx_switches())
+        return watched.status() == psutil.STATUS_SLEEPING and switches.count(switches[-1]) > 1
+
+    wait_until(has_slept_since_last_poll, "the import waits for input")
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("one_leader")
 def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
@@ -274,6 +287,7 @@ def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
         process.stdin.write(rows(600))
         process.stdin.flush()
         wait_until(lambda: len(cluster.store.rows) == 500, "a batch is stored")
+        wait_until_blocked(process)
         process.send_signal(signal.SIGINT)
         assert process.stderr.read().splitlines()[-1] == (
             "ringhold: interrupted; 600 records were stored, none after line 600; it is safe to repeat the import"
@@ -292,6 +306,7 @@ def test_a_second_ctrl_c_stops_immediately(cluster: FakeCluster) -> None:
         process.stdin.write(rows(600))
         process.stdin.flush()
         wait_until(lambda: cluster.calls_of("Batch"), "a batch is sent")
+        wait_until_blocked(process)
         process.send_signal(signal.SIGINT)
         assert "Ctrl-C again" in process.stderr.readline()
         process.send_signal(signal.SIGINT)
