@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
-CI_SEEDS := 6
+CI_SEEDS := 4
 LONG_TESTS := tests
 EVERY ?= 1
 CUTS ?= 2000

@@ -177,6 +177,7 @@ def test_dev_keeps_data(tmp_path: Path) -> None:
     assert (ended.returncode, ended.stderr.count(b"\n")) == (2, 1)
 
 
+@pytest.mark.exhaustive
 def test_dev_in_the_image(tmp_path: Path) -> None:
     """Its nodes reach each other, although the settings of the image advertise the default ports."""
     settings = Path(__file__).parents[2] / "manifests" / "image.toml"
@@ -212,6 +213,7 @@ def test_dev_is_killed(tmp_path: Path) -> None:
     assert not list(tmp_path.rglob("rows.sqlite-wal"))
 
 
+@pytest.mark.exhaustive
 def test_dev_with_one_node(tmp_path: Path) -> None:
     """A single-node cluster serves, and is healthy."""
     with dev(tmp_path, nodes=1) as started:

@@ -44,6 +44,7 @@ def test_demo_in_ci() -> None:
     assert output.endswith("stopped\n")
 
 
+@pytest.mark.exhaustive
 def test_demo_runs_until_stdin_ends() -> None:
     """The cluster runs until stdin is closed."""
     demo = subprocess.Popen(DEMO, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment(), text=True)

@@ -73,6 +73,7 @@ def misses(node: NodeProcess, other: NodeProcess) -> bool:
     return f"name={other.name} state=DEAD" in node.output
 
 
+@pytest.mark.exhaustive
 def test_two_names_swap_their_addresses(pods: NamedNodes) -> None:
     """Two nodes restart with swapped addresses. The remaining node finds both by name."""
     write_records(pods.nodes, b"v")

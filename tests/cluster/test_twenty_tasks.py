@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "from-etcd-and-redis.md"
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 def test_twenty_tasks_with_the_command_line_and_curl(tmp_path: Path) -> None:
     """Each command of the page prints what the page says."""

@@ -139,7 +139,7 @@ def test_a_missing_node_joins_again_and_gets_its_data(tmp_path):
         cluster.assert_is_served(nodes[2:])
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_moves_in_progress_are_completed(tmp_path):
     """Five nodes with three replicas, of which one is leaving and can't, because a target of its replicas is down."""
     cluster = StoppedCluster(tmp_path, "sqlite")
@@ -163,7 +163,7 @@ def test_moves_in_progress_are_completed(tmp_path):
         leaving.kill()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_folder_of_dev_starts_with_the_same_command(tmp_path):
     """It keeps the 64 partitions that format 1 has by default."""
     port = next(port for port in free_ports(20) if port < 65_000)

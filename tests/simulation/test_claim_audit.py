@@ -116,6 +116,7 @@ async def test_values_that_move_during_a_scrub_are_no_finding():
         moving.result()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_failure_shared", [False, True], ids=["level 2", "level 3"])
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 12))])
 @virtual_time

@@ -70,6 +70,7 @@ async def check_originals(cluster: FaultFreeCluster, records: int) -> None:
         await cluster.check_records(records, machine.name)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("runs_apart", [False, True])
 @pytest.mark.parametrize("is_stopped", [True, False], ids=["of a stopped cluster", "of a running cluster"])
 def test_restarted_copies_of_a_cluster_stop_no_original(is_stopped: bool, runs_apart: bool) -> None:

@@ -46,6 +46,7 @@ def digest_in_another_process(draw: Draw, hash_seed: str) -> str:
     return run.stdout.partition("trace ")[2].partition(",")[0]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_a_seed_gives_the_same_trace_again(draw: Draw, first_run: RunResult) -> None:
     """The second run finds the caches that the first has filled."""

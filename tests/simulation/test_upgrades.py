@@ -129,6 +129,7 @@ async def upgrade_from_level_3(run):
     await run.finish()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.exhaustive)])
 def test_the_features_of_level_3_work_while_the_level_is_raised(seed):
     features = "documents", "patches", "batches", "transactions", "unique_indexes", "filters", "planned_queries"
