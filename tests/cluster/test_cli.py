@@ -127,7 +127,7 @@ def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
 def test_views_of_the_cluster(cluster: Dev) -> None:
     """`status`, `ring` and `explain` agree about the leaders, and the cluster is healthy."""
     wait_for_preferred_leaders(cluster.endpoints[0])
-    assert ringhold("health", endpoints=cluster.endpoints).returncode == 0
+    wait_until(lambda: ringhold("health", endpoints=cluster.endpoints).returncode == 0, "it is healthy")
     status = json.loads(ringhold("status", "-o", "json", endpoints=cluster.endpoints).stdout)
     assert [(node["name"], node["state"], node["liveness"]) for node in status["nodes"]] == [
         (f"node-{number}", "NORMAL", "ALIVE") for number in (1, 2, 3)
@@ -193,7 +193,12 @@ def test_dev_survives_the_loss_of_a_node(tmp_path: Path) -> None:
         wait_until(lambda: killed in started.log.read_text(), "the exit is reported")
         ended = ringhold("set", "k", "v", "--index", "i=x", endpoints=started.endpoints)
         assert (ended.returncode, ended.stderr) == (0, b"")
-        wait_until(lambda: ringhold("health", endpoints=started.endpoints).returncode == 1, "all keys have a leader")
+
+        def is_settled() -> bool:
+            health = ringhold("health", endpoints=started.endpoints)
+            return health.returncode == 1 and b"catching up" not in health.stdout
+
+        wait_until(is_settled, "all keys have a leader, and the other nodes have caught up")
         status = ringhold("status", endpoints=started.endpoints)
         assert status.returncode == 0
         assert b"1 node does not answer: node-2" in status.stdout

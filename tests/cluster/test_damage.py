@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from support.gateways import replicas_have
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold.api.client import Client
@@ -40,6 +41,8 @@ def fill(nodes: Sequence[NodeProcess]) -> None:
 def test_damaged_records_are_served_by_other_nodes(three: Sequence[NodeProcess]) -> None:
     """Reads and queries through any gateway return all records, before and after a scrub."""
     fill(three)
+    stored = {key.encode(): b"v" * 100 for key in KEYS}
+    wait_until(lambda: replicas_have(three[0].grpc, stored), "node-1 has applied all writes")
     assert three[0].terminate() == 0
     assert damage_rows(three[0].data_dir) == len(KEYS)
     three[0].start()
