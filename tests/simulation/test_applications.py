@@ -121,8 +121,8 @@ def expire_by_wall_clock(original: Any) -> Any:
 
 
 def write_in_two_batches(original: Any) -> Any:
-    def transact(self: Any, operations: Any, staged: Any) -> Any:
-        before, effects = set(staged.changes), original(self, operations, staged)
+    def transact(self: Any, operations: Any, staged: Any, **options: Any) -> Any:
+        before, effects = set(staged.changes), original(self, operations, staged, **options)
         rows = [each for each in staged.changes.items() if each[0] not in before and each[0][0] == Kind.ROW]
         later = WriteBatch({key: staged.changes.pop(key) for key, _ in rows[1:]})
         asyncio.get_running_loop().call_later(0.05, staged._reader.write, later)
