@@ -207,7 +207,7 @@ def page_repeats_last_entry() -> Iterator[None]:
 
         return resumed
 
-    with patched(seams.KEYSPACE_BOUNDS_AFTER, make):
+    with patched(seams.INDEX_QUERY_BOUNDS_AFTER, make):
         yield
 
 
