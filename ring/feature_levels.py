@@ -85,3 +85,5 @@ BUILD_USERS_LEVEL = 4
 """The catalog says who has started a build."""
 UNIONS_LEVEL = 4
 """Leaders read the indexes of the branches of an `$or` together, more ranges than RANGES_MAX, and long filters."""
+
+# Level 5

@@ -54,17 +54,17 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         for node in nodes[:going_back]:
             restart_with(cluster, node, None)
         raised = json.loads(ringhold(second, "cluster", "upgrade", "-o", "json").stdout)
-        assert (raised["feature_level_before"], raised["feature_level"]) == (1, 4)
-        assert formats_of(nodes) == [5, 5, 5]
-        assert f"feature level 4; version {__version__}" in ringhold(third, "status").stdout
-        assert "already 4" in ringhold(first, "cluster", "upgrade").stdout
+        assert (raised["feature_level_before"], raised["feature_level"]) == (1, 5)
+        assert formats_of(nodes) == [6, 6, 6]
+        assert f"feature level 5; version {__version__}" in ringhold(third, "status").stdout
+        assert "already 5" in ringhold(first, "cluster", "upgrade").stdout
         cluster.wait_for_load()
 
         assert third.terminate() == 0
         third.release = FORMAT_2
         third.start()
         assert third.wait() != 0
-        assert "has storage format 5" in third.output
+        assert "has storage format 6" in third.output
         third.release = None
         third.start()
 
@@ -100,7 +100,7 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
     with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
-        assert formats_of(cluster.nodes) == [5, 5, 5]
+        assert formats_of(cluster.nodes) == [6, 6, 6]
         founders, joining = cluster.nodes[:], cluster.add_node(FORMAT_2)
         wait_until(
             lambda: any("the node needs a newer release" in node.output for node in founders), "the node is refused"
@@ -110,7 +110,7 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         joining.release = None
         joining.start()
         cluster.wait_until_settled()
-        assert formats_of([joining]) == [5]
+        assert formats_of([joining]) == [6]
 
 
 @pytest.mark.exhaustive
