@@ -316,7 +316,7 @@ class Machine:
         engine = SequencedEngine(self.engine, self.mark)
         rng = random.Random(self.rng.getrandbits(64))
         settings = self._settings()
-        is_earlier_release = settings.feature_level_max < FEATURE_LEVEL
+        is_earlier_release = settings.feature_level_max < 4
         self.engine.view_bytes_max = inf if is_earlier_release else VIEW_BYTES_MAX  # its copies might never end
 
         def transport(
