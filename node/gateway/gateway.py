@@ -51,17 +51,17 @@ from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
-from .queries.aggregates import Aggregates
-from .queries.coverage import Coverage
-from .queries.filters import filter_of
-from .queries.guarded_queries import GuardedQueries
-from .queries.index_query import index_page, index_sizes
-from .queries.joins import Joins
-from .queries.pipeline import Pipeline
-from .queries.planner import Planner
-from .queries.query_pages import QueryPages
-from .queries.scan import scan_page
-from .queries.shares import offers_shares
+from .queries.execution.aggregates import Aggregates
+from .queries.execution.coalesced_lookups import Joins
+from .queries.execution.coverage import Coverage
+from .queries.execution.guarded_queries import GuardedQueries
+from .queries.execution.index_pages import index_page, index_sizes
+from .queries.execution.partial_results import offers_shares
+from .queries.execution.pipeline import Pipeline
+from .queries.execution.query_pages import QueryPages
+from .queries.execution.scan_pages import scan_page
+from .queries.planning.planner import Planner
+from .queries.planning.request_filters import filter_of
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router

@@ -37,9 +37,9 @@ from ..backups.restoring import check_restored_batch
 from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
-from ..gateway.queries.aggregates import check_aggregation_lists
-from ..gateway.queries.query_pages import check_order_length, check_query_lists
-from ..gateway.queries.selections import check_lengths
+from ..gateway.queries.execution.aggregates import check_aggregation_lists
+from ..gateway.queries.execution.query_pages import check_order_length, check_query_lists
+from ..gateway.queries.planning.selection_ranges import check_lengths
 from ..gateway.transactions.requests import check_transaction_size
 from ..gateway.turns import check_key_count
 from ..indexes.service import IndexService

@@ -12,7 +12,7 @@ from ringhold import RingholdError, Set
 from ringhold.api._internal.wire import joining
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
-from ringhold.node.gateway.queries.coverage import Coverage
+from ringhold.node.gateway.queries.execution.coverage import Coverage
 
 from .cluster import Cluster, World
 

@@ -18,9 +18,9 @@ from ringhold import Conflict, Index, InvalidRequest, ModelMismatch
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
 from ringhold.node.gateway.leader import sorting
-from ringhold.node.gateway.queries import query_pages
-from ringhold.node.gateway.queries.planner import Planner
-from ringhold.node.gateway.queries.plans import KnownCatalog
+from ringhold.node.gateway.queries.execution import query_pages
+from ringhold.node.gateway.queries.planning.planner import Planner
+from ringhold.node.gateway.queries.planning.plans import KnownCatalog
 
 pytestmark = pytest.mark.long
 

@@ -12,8 +12,8 @@ from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.gateway.queries import index_query, visible_matches
-from ringhold.node.gateway.queries.counts import PADDED_BYTES
+from ringhold.node.gateway.queries.execution import index_pages, visible_matches
+from ringhold.node.gateway.queries.execution.counts import PADDED_BYTES
 from ringhold.node.reading import continued_counts
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES
@@ -80,7 +80,7 @@ async def test_counts_and_walks_have_each_readable_record_once_although_it_moves
             assert sorted(key for page in walked for key in page.walked.keys) == expected
             counted = await pages(readable, counted_prefix=b"{t}", **selection)
             assert sum(page.count for page in counted) == len(expected)
-        monkeypatch.setattr(index_query, "WALKS_LEVEL", 99)
+        monkeypatch.setattr(index_pages, "WALKS_LEVEL", 99)
         with pytest.raises(Unsupported):
             await pages((b"z",), walk=True, **selections[0])
 

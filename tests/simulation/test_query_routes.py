@@ -22,8 +22,8 @@ from ringhold.api.client._core.page_routes import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway.leader.local_claims import LocalClaims
-from ringhold.node.gateway.queries.coverage import Coverage
-from ringhold.node.gateway.queries.unique_lookup import UniqueLookups
+from ringhold.node.gateway.queries.execution.coverage import Coverage
+from ringhold.node.gateway.queries.execution.unique_lookup import UniqueLookups
 from ringhold.node.gateway.transactions.claims import group_of_claim
 from ringhold.node.indexes import builder, service
 from ringhold.node.indexes.catalogs import Catalogs

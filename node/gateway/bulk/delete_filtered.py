@@ -24,13 +24,14 @@ from ....ring.topology import Topology
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import PageLimits
 from ...storage.keyspace import END, Bounds, bounds_from
-from ..queries.coverage import Coverage, Reading
-from ..queries.criteria_plans import QueryPlan, check_criteria
-from ..queries.key_walk import KeyWalk, walk_criteria
-from ..queries.planner import Planner
-from ..queries.scan import scanned
-from ..queries.selected import is_selected_key, plan_checksum
-from ..queries.walk_positions import WalkPosition
+from ..queries.execution.coverage import Coverage
+from ..queries.execution.key_walk import KeyWalk, walk_criteria
+from ..queries.execution.pipeline_types import is_selected_key, plan_checksum
+from ..queries.execution.scan_pages import scanned
+from ..queries.execution.walk_positions import WalkPosition
+from ..queries.planning.criteria_planning import QueryPlan, check_criteria
+from ..queries.planning.partitions import Reading
+from ..queries.planning.planner import Planner
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

@@ -4,7 +4,7 @@ As in delete_range.py, the token determines the commands completely. So a repeat
 reports the same number.
 
 The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
-So a deletion that has taken several reads ends with a walk (queries/key_walk.py). If a rebuild replaces an index of
+So a deletion that has taken several reads ends with a walk (key_walk.py). If a rebuild replaces an index of
 the query, the deletion begins again in the new index, where it finds only what is left.
 """
 
@@ -25,15 +25,15 @@ from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import QuerySpec, selected_entries
 from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ...storage.keyspace import END, NOTHING
-from ..queries.counts import can_move, counts_pages
-from ..queries.coverage import Reading
-from ..queries.index_query import page_spec
-from ..queries.key_walk import KeyWalk, is_walk
-from ..queries.pipeline import Pipeline
-from ..queries.planner import Planner
-from ..queries.plans import Plan
-from ..queries.selected import Asking, Selection, plan_checksum
-from ..queries.walk_positions import SweepPosition
+from ..queries.execution.counts import can_move, counts_pages
+from ..queries.execution.index_pages import page_spec
+from ..queries.execution.key_walk import KeyWalk, is_walk
+from ..queries.execution.pipeline import Pipeline
+from ..queries.execution.pipeline_types import Asking, Selection, plan_checksum
+from ..queries.execution.walk_positions import SweepPosition
+from ..queries.planning.partitions import Reading
+from ..queries.planning.planner import Planner
+from ..queries.planning.plans import Plan
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

@@ -25,7 +25,7 @@ from ...statemachine.query_spec import NO_INDEX
 from ...statemachine.records import RANGE_KEYS_MAX
 from ...storage.keyspace import Bounds
 from ..outcomes import applied_outcome
-from ..queries.scan import check_selection, selected_keys
+from ..queries.execution.scan_pages import check_selection, selected_keys
 from ..routing.router import Router
 from .key_pages import stopped_by_mode
 

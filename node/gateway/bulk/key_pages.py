@@ -31,7 +31,7 @@ from ...statemachine.patches import encode_filtered
 from ...statemachine.query_spec import Edges, PageLimits
 from ..mutations import refusal_of
 from ..outcomes import applied_outcome
-from ..queries.walk_positions import SweepPosition
+from ..queries.execution.walk_positions import SweepPosition
 from ..submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256

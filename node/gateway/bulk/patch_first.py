@@ -37,7 +37,7 @@ from ...statemachine.operations import (
 from ..anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from ..mutations import checked_ttl, refusal_of, requested_edits
 from ..outcomes import applied_outcome
-from ..queries.criteria_plans import check_criteria
+from ..queries.planning.criteria_planning import check_criteria
 from ..records import fill_record, header_of, unreadable
 from ..submitter import Submitter
 from ..transactions.plans import group_of_key

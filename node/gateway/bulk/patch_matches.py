@@ -1,7 +1,7 @@
 """Answers PatchMatches: each call patches the keys in its token if they still match, and finds those of the next one.
 
 The token determines the commands, so a repeated page finds their outcomes (P3). No key is in two tokens of a run
-(queries/key_walk.py), and of two tokens for the same page only one can be used. See docs/internals/query-execution.md.
+(key_walk.py), and of two tokens for the same page only one can be used. See docs/internals/query-execution.md.
 
 A collection gets back the keys that the cluster has refused, or all keys if its model requires that. It writes them
 conditionally, under request ids derived from the page, the key and the attempt, so a repeated page finds those too.
@@ -31,12 +31,12 @@ from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
 from ..mutations import checked_ttl, refusal_of, requested_edits
 from ..outcomes import applied_outcome, read_outcome
-from ..queries.coverage import Coverage
-from ..queries.criteria_plans import asked_groups, check_criteria
-from ..queries.key_walk import walk_criteria
-from ..queries.planner import Planner
-from ..queries.selected import is_selected_key
-from ..queries.walk_positions import WalkPosition
+from ..queries.execution.coverage import Coverage
+from ..queries.execution.key_walk import walk_criteria
+from ..queries.execution.pipeline_types import is_selected_key
+from ..queries.execution.walk_positions import WalkPosition
+from ..queries.planning.criteria_planning import asked_groups, check_criteria
+from ..queries.planning.planner import Planner
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)

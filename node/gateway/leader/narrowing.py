@@ -23,8 +23,8 @@ from ...statemachine.array_fields import field_number
 from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec, Source
 from ...storage.keyspace import END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, fixed_fields, leading_fields
-from ..queries.field_bounds import ANY_VALUE, Scope, Values
-from ..queries.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
+from ..queries.planning.field_bounds import ANY_VALUE, Scope, Values
+from ..queries.planning.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
 
 
 class FieldTest(NamedTuple):

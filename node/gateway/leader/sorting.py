@@ -22,7 +22,7 @@ from ...statemachine.cost import Cost
 from ...statemachine.encoding import value_in_row
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after, make_pair
-from ..queries.field_bounds import Scope, Values, values_of
+from ..queries.planning.field_bounds import Scope, Values, values_of
 
 SORT_WORK_MAX = 128 * MIB
 """For one page on all nodes together (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""

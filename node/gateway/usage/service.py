@@ -13,7 +13,7 @@ from ....api.proto.ringhold.v1.usage_pb2 import CountUsageRequest, CountUsageRes
 from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.supervisor import Supervisor
-from ..queries.scan import check_selection, selected_groups
+from ..queries.execution.scan_pages import check_selection, selected_groups
 from ..records import incomplete_error
 from ..routing.router import Router
 from .counting import Count, TreeSpec

@@ -16,7 +16,7 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...runtime.event_loop import next_slice
 from ..gathering import GatheringRoom
-from ..queries.planner import Planner
+from ..queries.planning.planner import Planner
 from ..routing.retries import isolated_error
 from .change_feed import ChangeFeed
 from .core.positions import GroupChanges

@@ -11,8 +11,8 @@ from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api.errors import TRANSIENT_ERRORS, Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits
 from ....ring.topology import Topology
-from ..queries.planner import Planner
-from ..queries.selections import equal_values
+from ..queries.planning.planner import Planner
+from ..queries.planning.selection_ranges import equal_values
 from .change_feed import ChangeFeed
 from .core.selections import Watcher, fits_token, foreign_token
 

@@ -16,7 +16,7 @@ from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ....ring.access import Permissions, Right
 from ...gateway.bulk.delete_matches import affected_prefixes
-from ...gateway.queries.scan import RangeRequest, selected_keys
+from ...gateway.queries.execution.scan_pages import RangeRequest, selected_keys
 from ...gateway.usage.service import readable_scopes
 from ...statemachine.stored_names import public_name
 from ...storage.keyspace import keys_with_prefix

@@ -21,7 +21,7 @@ from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
+from ringhold.node.gateway.queries.planning.selection_ranges import equal_values, selected_ranges
 from ringhold.node.gateway.transactions.plans import group_of_key
 from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row

@@ -9,7 +9,7 @@ from ringhold.api._internal.documents.json_forms import token_text
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
-from ringhold.node.gateway.queries.counts import decode_count_position
+from ringhold.node.gateway.queries.execution.counts import decode_count_position
 from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
 
 GROUPS = range(1, 33)

@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from ringhold.node.gateway.queries.coverage import PageQuestion
+from ringhold.node.gateway.queries.execution.coverage import PageQuestion
 from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader

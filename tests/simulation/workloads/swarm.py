@@ -18,7 +18,7 @@ from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway
 from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.leader import kept_views, local_query, service, sorting
-from ringhold.node.gateway.queries import counts
+from ringhold.node.gateway.queries.execution import counts
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
 from ringhold.node.peers import links

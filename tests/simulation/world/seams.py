@@ -26,8 +26,8 @@ from ringhold.node.gateway.leader import local_claims, local_query
 from ringhold.node.gateway.leader.local_claims import LocalClaims
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.leader.passes import Passes
-from ringhold.node.gateway.queries import coverage, index_query
-from ringhold.node.gateway.queries.coverage import PageQuestion
+from ringhold.node.gateway.queries.execution import coverage, index_pages
+from ringhold.node.gateway.queries.execution.coverage import PageQuestion
 from ringhold.node.gateway.routing import ordered_commands
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import Attempts, RetryPolicy
@@ -186,7 +186,7 @@ INSTANTS_PRESERVE = method(instants.Instants.preserve)
 INSTANTS_STEP_ROWS_MAX = constant(instants, "STEP_ROWS_MAX")
 INSTANTS_SWEPT_ROWS_MAX = constant(instants, "SWEPT_ROWS_MAX")
 JOURNALS_NOTE = method(journals.Journals.note)
-INDEX_QUERY_BOUNDS_AFTER = used_by(index_query, keyspace.bounds_after)
+INDEX_QUERY_BOUNDS_AFTER = used_by(index_pages, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")

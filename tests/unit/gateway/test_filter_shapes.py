@@ -8,9 +8,9 @@ from support.planner_cases import THEMES, Cases
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
-from ringhold.node.gateway.queries import filter_shapes, index_choice
-from ringhold.node.gateway.queries.filter_shapes import FilterShapes, ranked
-from ringhold.node.gateway.queries.index_choice import NO_ORDER, access_to, parse_order
+from ringhold.node.gateway.queries.planning import index_choice, plan_cache
+from ringhold.node.gateway.queries.planning.index_choice import NO_ORDER, access_to, parse_order
+from ringhold.node.gateway.queries.planning.plan_cache import FilterShapes, ranked
 
 
 def best(shapes, candidates, wanted):
@@ -53,9 +53,9 @@ def test_a_remembered_plan_has_the_ranges_of_a_new_one(seeds):
 
 def test_the_indexes_are_looked_at_once_for_a_shape(monkeypatch):
     seen = []
-    for module in (filter_shapes, index_choice):
+    for module in (plan_cache, index_choice):
         monkeypatch.setattr(module, "access_to", lambda *given: seen.append(given) or access_to(*given))
-    monkeypatch.setattr(filter_shapes, "FILTER_SHAPES_MAX", 1)
+    monkeypatch.setattr(plan_cache, "FILTER_SHAPES_MAX", 1)
     shapes = FilterShapes()
     candidates = indexes("a", "a b", "c")
     assert {best(shapes, candidates, {"a": f"x{n}", "b": {"$gt": n}}) for n in range(9)} == {"a b"}

@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.local_query import NodeAnswer
-from ringhold.node.gateway.queries.coverage import SHORT_PAGES_MAX, node_limit
+from ringhold.node.gateway.queries.execution.coverage import SHORT_PAGES_MAX, node_limit
 from ringhold.node.peers.exchange import Respond
 from ringhold.node.statemachine.query_spec import (
     QuerySpec,

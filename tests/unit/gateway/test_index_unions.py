@@ -18,8 +18,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.node.gateway.leader.narrowing import narrowed
 from ringhold.node.gateway.leader.sent_branches import add_ranges
 from ringhold.node.gateway.leader.service import query_spec
-from ringhold.node.gateway.queries.index_choice import parse_order
-from ringhold.node.gateway.queries.index_unions import UnionSearch, branches_of, united_part
+from ringhold.node.gateway.queries.planning.index_choice import parse_order
+from ringhold.node.gateway.queries.planning.index_unions import UnionSearch, branches_of, united_part
 from ringhold.node.reading import merged_ranges
 from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
 from ringhold.node.reading.filtered_queries import filtered_query

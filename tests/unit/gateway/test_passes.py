@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.service import query_spec
-from ringhold.node.gateway.queries import named_plans
+from ringhold.node.gateway.queries.planning import named_index_planning
 from ringhold.node.reading import queries
 from ringhold.node.storage.engine import ViewClosed
 
@@ -154,9 +154,9 @@ async def test_queries_read_alone_if_the_engine_closes_their_view():
 @virtual_time
 async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
     """Its values are checked each time, and a planner remembers only so many shapes."""
-    monkeypatch.setattr(named_plans, "SHAPES_MAX", 3)
+    monkeypatch.setattr(named_index_planning, "SHAPES_MAX", 3)
     checked = []
-    monkeypatch.setattr(named_plans, "check_lengths", lambda request, _: checked.append(request.limit))
+    monkeypatch.setattr(named_index_planning, "check_lengths", lambda request, _: checked.append(request.limit))
     async with small_cluster("a") as cluster:
         node = await filled(cluster)
         assert [await node.share(value) for value in VALUES] == [*map(keys_with, VALUES)]

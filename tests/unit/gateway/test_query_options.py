@@ -21,7 +21,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.key_pages import PendingKeys
-from ringhold.node.gateway.queries.coverage import Coverage
+from ringhold.node.gateway.queries.execution.coverage import Coverage
 from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.node.reading.queries import FILTERS_MAX
 from ringhold.ring.access import Permissions, Right

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire import page_token
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import service
-from ringhold.node.gateway.queries import visible_matches
+from ringhold.node.gateway.queries.execution import visible_matches
 from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of

@@ -26,7 +26,7 @@ MAY_FINISH = {
     "api/_internal/aggregates/values.py: read_value": "decodes at most STORED_BYTES_MAX",
     "api/_internal/documents/relations.py: field_relates": "decodes one text or number, which is one step",
     "api/_internal/indexes/index_derivation.py: check_defaults": "derives from an empty record, without a filter",
-    "node/gateway/queries/field_bounds.py: _default_within": "derives from an empty record, without a filter",
+    "node/gateway/queries/planning/field_bounds.py: _default_within": "derives from an empty record, without a filter",
     "api/_internal/documents/merge_patch.py: charged": "passes the work on",
     "node/statemachine/cost.py: counting": "passes the work on",
     "node/reading/filtered_queries.py: test": "passes the work on",

@@ -1,0 +1,1 @@
+"""Runs plans: asks the partitions, and merges their answers into pages."""

@@ -1,0 +1,285 @@
+"""The edge of the pipeline for Query, which has criteria, and leaves the choice of an index to the planner.
+
+A page token has the plan's choice, so a new index does not change the order of a query that has begun. It also has an
+*edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from .....api._internal.filters.parsing import parse_filter
+from .....api._internal.indexes.index_definitions import FIELDS_MAX
+from .....api._internal.values.paths import path_text
+from .....api._internal.wire import page_token
+from .....api._internal.wire.merge import Match
+from .....api._internal.wire.positions import (
+    Choice,
+    Cursor,
+    criteria_checksum,
+    edge_after,
+    position_in,
+    set_choice,
+    token_of,
+)
+from .....api.errors import InvalidRequest, Reason
+from .....api.limits import Limits
+from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from .....ring.access import Permissions
+from .....ring.feature_levels import SORT_LEVEL
+from .....ring.topology import Topology
+from ....reading.projection import PATHS_MAX
+from ....statemachine.encoding import decode_row
+from ....statemachine.levels import not_enabled
+from ....statemachine.query_spec import Output, QuerySpec, Sorting
+from ....storage.keyspace import END, Bounds, bounds_from
+from ...records import fill_record, is_stale
+from ..planning.criteria_planning import Preferences, QueryPlan
+from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
+from ..planning.partitions import Reading
+from ..planning.planner import Planner
+from ..planning.plans import Plan
+from ..planning.selection_ranges import check_paths, invalid
+from ..planning.sort_planning import PlannedSort, SortOptions
+from .coalesced_lookups import may_be_joined
+from .counts import can_move, counts_pages
+from .explanations import explain_choice, explain_sort
+from .key_walk import is_walk
+from .offsets import Skipped, check_offset, page_after
+from .partial_results import NO_SHARE
+from .pipeline import Pipeline
+from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
+from .responses import describe, fill_messages, fill_stored
+from .visible_matches import skipping_until
+
+
+def check_order_length(order_by: Sequence[str]) -> None:
+    if len(order_by) > FIELDS_MAX:
+        raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
+
+
+def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> None:
+    """Refuses a list that is too long, without looping over it."""
+    check_order_length(request.order_by)
+    check_order_length(request.sort_fields)
+    if len(request.fields) > PATHS_MAX:
+        raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
+
+
+def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
+    text, fields = parse_filter(request.criteria.filter or "{}").text, [str(each).encode() for each in order.fields]
+    fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
+    return criteria_checksum(request, text, fields, descending=order.descending)
+
+
+def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptions | None:
+    """None if the query must not be sorted, as when it has begun by an index. Raises InvalidRequest."""
+    if not request.order_by or request.never_sort or (cursor.choice is not None and not cursor.read_by):
+        return None
+    if request.sort_fields and len(request.sort_fields) != len(request.order_by):
+        raise invalid("`sort_fields` has one item for each of `order_by`")
+    return SortOptions(cursor.read_by, [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields])
+
+
+def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
+    """The part of the bounds that a page reads from an edge on."""
+    if descending:
+        return Bounds(bounds.start, min(bounds.end or edge, edge) if edge else bounds.end)
+    return Bounds(max(bounds.start, edge), bounds.end)
+
+
+class QueryCall(msgspec.Struct, frozen=True):
+    """One request, and what follows from it alone."""
+
+    request: queries_pb2.QueryRequest
+    asking: Asking
+    cursor: Cursor
+    checksum: bytes
+
+
+class QueryPages:
+    """Serves `Queries/Query` at one gateway."""
+
+    def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
+        self._pipeline = pipeline
+        self._planner = planner
+
+    async def page(
+        self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.QueryResponse:
+        """Raises as the planner and `Pipeline`."""
+        limits = self._pipeline.coverage.limits
+        reading = Reading(is_stale(request.consistency))
+        asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
+        if is_walk(request, topology):
+            walk = partial(self._walk, request, asking)
+            return await self._planner.run_criteria(
+                request.criteria, topology, deadline, user, walk, preferences=Preferences(reading=reading)
+            )
+        if request.fields:
+            check_query_lists(request, limits)
+            check_paths(request.fields)
+        page_limit(request.limit, limits)
+        order = parse_order(request.order_by) if request.order_by else NO_ORDER
+        if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
+            raise invalid("a count has no order and no fields")
+        if request.count_only and request.offset:
+            raise invalid("a count has no offset")
+        checksum = checksum_of(request, order)
+        cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
+        if request.offset or cursor.skip:
+            check_offset(max(request.offset, cursor.skip), topology.feature_level)
+            skip = cursor.skip if request.page_token else request.offset
+            cursor = replace(cursor, skip=0 if request.start_at else skip)  # that pair comes after the skipped ones
+        if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
+            raise not_enabled(SORT_LEVEL, topology.feature_level)
+        if request.shares and cursor.is_backward:
+            raise invalid("there are no shares of a previous page: ask without `shares`")
+        answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
+        preferences = Preferences(order, cursor.choice, reading, sort_options(request, cursor))
+        return await self._planner.run_criteria(
+            request.criteria, topology, deadline, user, answer, preferences=preferences
+        )
+
+    async def _walk(
+        self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
+    ) -> queries_pb2.QueryResponse:
+        criteria = request.criteria
+        identity = [criteria.prefix, criteria.hash_tag, planned.filter.text.encode()]
+        checksum = page_token.query_checksum("", "walk", identity, descending=False)
+        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), asking, request.page_token, checksum)
+        return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
+
+    async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
+        request, plan, access = call.request, planned.plan, planned.access
+        response = queries_pb2.QueryResponse()
+        selection = by_criteria(request.criteria, planned)
+        sort = planned.sort
+        first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
+        if access is not None and access.definition.unique and access.whole_value is not None:
+            sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
+        if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
+            selection = replace(selection, claim_names=[plan.index_name])
+            is_first_page = not (call.cursor.edge or request.start_at)
+            if access.whole_value and is_first_page and not (selection.has_tag or call.asking.reading.is_stale):
+                selection = replace(selection, claimed_by=selection.claim_names)
+            if request.stored_format:
+                paths = [path_text(own_path(each)) for each in access.definition.fields]
+                response.claims.MergeFrom(
+                    kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
+                )
+        if request.count_only:
+            found = await self._count(call, selection, planned.choice, response)
+        else:
+            found = await self._records(call, selection, first, sort, response)
+        if request.shares:
+            set_choice(response.share, planned.choice)
+        if request.stored_format:
+            response.first_page_token = token_of(first, call.checksum)
+        if may_be_joined(selection, call.asking):
+            response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
+        if request.explain:
+            await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
+            explain_sort(response, sort)
+        return response
+
+    async def _count(
+        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
+    ) -> Found:
+        edge, asking = call.cursor.edge, call.asking
+        checksum = plan_checksum(selection.plan, "count")
+        if selection.hides_keys and counts_pages(selection, asking.topology, edge, checksum):
+            found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), asking)
+            found.count, edge = len(found.page.matches), edge_after(found.page, descending=False)
+            found.is_inexact = can_move(selection.plan.spec)  # also one page can consist of several reads
+        else:
+            found = await self._pipeline.count(selection, asking, edge, checksum)
+            edge = found.count_token
+        describe(response, found, selection.plan, asking.topology, call.checksum)
+        if asking.shares:
+            response.share.count_checksum = checksum
+        if edge:
+            response.next_page_token = token_of(Cursor(choice, edge), call.checksum)
+        return found
+
+    async def _records(
+        self,
+        call: QueryCall,
+        selection: Selection,
+        first: Cursor,
+        sort: PlannedSort | None,
+        response: queries_pb2.QueryResponse,
+    ) -> Found:
+        """`first` is the position of the query's first page."""
+        cursor, plan = call.cursor, selection.plan
+        spec = self._spec_of(call, plan, sort and sort.sorting)
+        try:
+            found, began_at, skip = await self._page(call, selection, spec)
+        except InvalidRequest as error:
+            if sort is None or error.reason != Reason.INDEX_NEEDED:
+                raise
+            raise sort.with_remedy(error) from None
+        # It does not say whether the page has taken several reads, which would tell of the hidden keys.
+        found.is_inexact = selection.hides_keys and can_move(plan.spec)
+        describe(response, found, plan, call.asking.topology, call.checksum)
+        if cursor.skip:
+            response.skipped = cursor.skip - skip
+        if (began_at := began_at or cursor.edge) or found.page.more:
+            edge = edge_after(found.page, descending=spec.source.descending)
+            onward = edge and token_of(
+                replace(first, edge=edge, is_backward=cursor.is_backward, skip=skip), call.checksum
+            )
+            back = began_at and token_of(
+                replace(first, edge=began_at, is_backward=not cursor.is_backward), call.checksum
+            )
+            response.next_page_token = back if cursor.is_backward else onward
+            response.previous_page_token = onward if cursor.is_backward else back
+        matches = found.page.matches[::-1] if cursor.is_backward else found.page.matches
+        if not (
+            spec.source.index or sort
+        ):  # so that a client needs not know the plan, a key counts as a pair without a value
+            matches = [(END + key, row) for key, row in matches]
+            if response.share.read_until:
+                response.share.read_until = END + response.share.read_until
+        if call.request.stored_format:
+            fill_stored(response.stored, matches, with_records=True)
+        else:
+            await fill_messages(partial(_add_records, response), matches, plan)
+        return found
+
+    async def _page(self, call: QueryCall, selection: Selection, spec: QuerySpec) -> Skipped:
+        asking, coverage = call.asking, self._pipeline.coverage
+        if not call.cursor.skip:
+            return Skipped(await self._pipeline.page(selection, spec, asking), b"", 0)
+        if asking.shares:
+            return Skipped(Found(share=NO_SHARE), b"", call.cursor.skip)
+        clock = coverage.router.clock
+        stop_at = skipping_until(clock, asking.deadline)
+        read = partial(self._pipeline.page, selection, asking=asking)
+        return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, coverage.limits)
+
+    def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
+        """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
+        request, source = call.request, plan.spec.source
+        limits = self._pipeline.coverage.limits
+        descending = source.descending ^ request.reversed ^ call.cursor.is_backward
+        bounds = from_edge((sorting or source).bounds, call.cursor.edge, descending=descending)
+        if request.start_at:
+            pair = request.start_at if source.index or sorting else request.start_at.removeprefix(END)
+            bounds = bounds_from(bounds, pair, descending=descending)
+        limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
+        if sorting is not None:
+            sorting, bounds = replace(sorting, bounds=bounds), source.bounds
+        return QuerySpec(
+            source=replace(source, bounds=bounds, descending=descending),
+            limits=replace(plan.spec.limits, matches_max=limit),
+            test=plan.spec.test,
+            result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
+        )
+
+
+def _add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:
+    for pair, row in matches:
+        fill_record(response.records.add(), pair.partition(END)[2], decode_row(row))

@@ -1,0 +1,252 @@
+"""Tells the caller of a query that no index serves what to create, or what to add to the filter."""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from .....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix, paths_of
+from .....api._internal.filters.parsing import Filter
+from .....api._internal.indexes.conversions import Conversion
+from .....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
+from .....api._internal.indexes.index_fields import IndexField, PathStep
+from .....api._internal.indexes.time_zones import abbreviated
+from .....api._internal.slicing import Sliced
+from .....api._internal.values.paths import Path, escaped_name, path_text
+from .....api.errors import InvalidRequest, Reason, format_key
+from .....ring.feature_levels import UNIONS_LEVEL
+from .field_bounds import ANY_VALUE, Scope, Values, values_of
+from .index_choice import CONDITION_WORK_BYTES, Access, Order, has_own_filter, own_path
+from .index_obstacles import gap_before_order, named, obstacle_of
+from .index_unions import UnionSearch, has_branches
+
+SUGGESTED_FROM_MAX = 16
+"""So many fields of a filter are considered for an index."""
+
+ALL_VALUES = {
+    None: '{"$gte": ""} for strings, or {"$gte": 0} for numbers',
+    Conversion.DATETIME: '{"$gte": {"$date": "1970-01-01T00:00:00Z"}}',
+    Conversion.DATE: '{"$gte": {"$date": "1970-01-01"}}',
+    Conversion.NUMBER: '{"$gte": {"$numberDecimal": "-Infinity"}}',
+}
+
+OPERANDS = {
+    Conversion.DATETIME: "$date",
+    Conversion.DATE: "$date",
+    Conversion.UUID: "$uuid",
+    Conversion.NUMBER: "$numberDecimal",
+    Conversion.CASELESS: "$caseless",
+}
+
+
+class Unserved(NamedTuple):
+    """A query that none of the `definitions` serves. They are those that its user may know."""
+
+    filter: Filter
+    order: Order
+    prefix: bytes
+    outer: Scope
+    definitions: Sequence[IndexDefinition]
+    has_unions: bool
+
+
+class Advice(NamedTuple):
+    """Sentences, and the fields of an index that would help."""
+
+    reasons: list[str]
+    fields: Sequence[IndexField] = ()
+
+    def creation(self, prefix: bytes) -> list[str]:
+        """It comes last, so that no full stop is copied with it."""
+        return [f"To create an index: {_command(self.fields, prefix)}"] if self.fields else []
+
+
+def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
+    order, prefix = query.order, query.prefix
+    if order.fields:
+        problem = f"no index gives the order by {', '.join(map(str, order.fields))} for this filter"
+    else:
+        problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
+    advice = yield from _advice_for(query)
+    scanning = [] if order.fields else ["To read them all, give allow_scan"]
+    details = {}
+    if advice.fields:
+        details["fields"] = abbreviated(json.dumps(list(map(str, advice.fields)), ensure_ascii=False))
+    message = ". ".join([problem, *advice.reasons, *scanning, *advice.creation(prefix)])
+    return InvalidRequest(Reason.INDEX_NEEDED, abbreviated(message), details)
+
+
+def why_scanned(query: Unserved) -> Sliced[str]:
+    advice = yield from _advice_for(query)
+    return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query.prefix)])
+
+
+def _advice_for(query: Unserved) -> Sliced[Advice]:
+    """One index for the whole filter is better than one for each branch, so the branches come second."""
+    whole = yield from _advice_within(query.outer.within(query.filter.root), query)
+    if not has_branches(query.filter):
+        return whole
+    usable = [each for each in query.definitions if query.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
+    search = UnionSearch(candidates=usable, wanted=query.filter, order=query.order)
+    if (yield from search.best(None)) and not query.has_unions:
+        return Advice([f"The branches of $or can use different indexes from feature level {UNIONS_LEVEL} on"])
+    if search.obstacle:
+        return Advice([search.obstacle], whole.fields)
+    if search.unserved is None:
+        return whole
+    branch = yield from _advice_within(query.outer.within(search.unserved), query)
+    if not search.has_served and (whole.fields or whole.reasons) and not _has_own_fields(branch, whole, query.order):
+        return whole
+    paths = ", ".join(sorted(map(path_text, paths_of(search.unserved)))[:SUGGESTED_FROM_MAX]) or "no field"
+    return Advice(
+        [f"Each branch of $or needs an index, and the one on {paths} has none", *branch.reasons], branch.fields
+    )
+
+
+def _has_own_fields(branch: Advice, whole: Advice, order: Order) -> bool:
+    """Whether only the branches give values by which an index could find the records in their order."""
+    return bool(order.fields) and len(branch.fields) > len(whole.fields) == len(order.fields)
+
+
+def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
+    order, prefix, definitions = query.order, query.prefix, query.definitions
+    root = replace(root, reads_positions=True)  # as a new index does
+    fields = yield from _suggested_fields(root, order)
+    paths = list(map(own_path, fields))
+    is_declared = any(list(map(own_path, each.fields))[: len(paths)] == paths for each in definitions)
+    for definition in definitions:
+        if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
+            return Advice([obstacle], () if is_declared else fields)
+    for definition in definitions:
+        is_in_order = order.fields and order.place_in(definition) == 0 and has_own_filter(definition, root)
+        if is_in_order and not _has_entry(definition.fields[0], root):
+            reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
+            return Advice([reason], () if is_declared else fields)
+    if fields and not _has_entry(fields[0], root):
+        reasons = [_without_value(fields[0])]
+    else:
+        reasons = [_missing_conversion(fields, root, order, prefix, definitions)]
+    for definition in definitions:
+        if prefix.startswith(definition.prefix) and (reason := (yield from _mismatch(definition, root, order))):
+            reasons = [reason, *reasons] if order.fields and not is_declared else [reasons[0] or reason]
+            break
+    return Advice(list(filter(None, reasons)), fields)
+
+
+def _mismatch(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:
+    """Why an index does not serve although it has a field of the query. Empty if it has none."""
+    name, first = named(definition), definition.fields[0]
+    compared = {own_path(field): field for part in root.parts for field in _compared_fields(part, ())}
+    compared |= {own_path(field): field for field in order.fields if field.conversion}
+    yield CONDITION_WORK_BYTES * len(compared)
+    for field in definition.fields:
+        wanted = compared.get(own_path(field))
+        is_needed = field is first or own_path(field) in map(own_path, order.fields)
+        if is_needed and wanted and wanted.conversion not in (None, field.conversion):
+            has = f"as {field.conversion}" if field.conversion else "as it is stored"
+            return f"{name} has {field.path} {has}, and the query reads it as {wanted.conversion}"
+    if order.fields:
+        return (yield from gap_before_order(definition, root, order))
+    if own_path(first) in {root.base + path for part in root.parts for path in paths_of(part)}:
+        if any(isinstance(part, Or) and own_path(first) in paths_of(part) for part in root.parts):
+            return ""
+        return (
+            f"{name} begins with {first.path}, and needs a value, a list, a range or a prefix for it. It can't find "
+            "null, arrays or objects, and serves no other operator, such as $ne or $exists"
+        )
+    if any(own_path(field) in compared for field in definition.fields[1:]):
+        return f"{name} begins with {first.path}, on which the filter has no condition"
+    return ""
+
+
+def _missing_conversion(
+    needed: Sequence[IndexField], root: Scope, order: Order, prefix: bytes, definitions: Sequence[IndexDefinition]
+) -> str:
+    """How to use an index that has the `needed` fields, but converts one that the query does not. Or empty."""
+    paths = list(map(own_path, needed))
+    for definition in definitions:
+        if not prefix.startswith(definition.prefix) or list(map(own_path, definition.fields[: len(paths)])) != paths:
+            continue
+        for wanted, field in zip(needed, definition.fields, strict=False):
+            if wanted.conversion or not field.conversion:
+                continue
+            has = f"{named(definition)} has {field.path}:{field.conversion}"
+            if own_path(field) in map(own_path, order.fields):
+                if field.conversion is Conversion.CASELESS:
+                    return f"{has}: write that in the order"
+            elif (values := values_of(field, root)) is None or not values.are_points:
+                return f'{has}: write its operands as {{"{OPERANDS[field.conversion]}": "…"}}'
+    return ""
+
+
+def _without_value(field: IndexField) -> str:
+    example = ALL_VALUES.get(field.conversion, '{"$gte": ""}')
+    return (
+        f"An index has no entry for a record whose {field.path} is missing, null, NaN or an empty array, so the filter "
+        f"must leave these out: give {field.path} a value or a range, such as {example}"
+    )
+
+
+def _has_entry(field: IndexField, root: Scope) -> bool:
+    values = values_of(field, root)
+    return values is not None and not values.has_null
+
+
+def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
+    """The fields of equalities, then those of the order or one with a range."""
+    compared = dict.fromkeys(field for part in root.parts for field in _compared_fields(part, ()))
+    found: dict[Path, tuple[IndexField, Values]] = {}
+    for field in list(compared)[:SUGGESTED_FROM_MAX]:
+        values = values_of(field, root)
+        yield 4_096 * len(root.parts)
+        if values is not None and not values.has_null and values != ANY_VALUE:
+            found.setdefault(own_path(field), (field, values))
+    last = [each if each.conversion else found.get(own_path(each), (each,))[0] for each in order.fields]
+    last = last or [field for field, values in found.values() if not values.are_points][:1]
+    taken = {own_path(each)[0] for each in last}
+    equalities: list[IndexField] = []
+    for path, (field, values) in sorted(found.items(), key=lambda each: each[1][1].count):
+        # Fields within one member bound an index together only under further conditions, and so do many combinations.
+        if values.are_points and path[0] not in taken and (values.count == 1 or not equalities):
+            equalities.append(field)
+            taken.add(path[0])
+    return [*equalities[: FIELDS_MAX - len(last)], *last]
+
+
+def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
+    if isinstance(condition, And | Or):
+        for part in condition.parts:
+            yield from _compared_fields(part, base)
+    elif isinstance(condition, ElementMatch):
+        yield from _compared_fields(condition.condition, base + condition.path)
+    elif isinstance(condition, Compare | OneOf | Prefix):
+        steps = tuple(PathStep(escaped_name(name)) for name in base + condition.path)
+        for operand in condition.operands[:1] if isinstance(condition, OneOf) else [condition.operand]:
+            yield IndexField(steps, operand.conversion, operand.zone if operand.conversion == "datetime" else None)
+
+
+def _command(fields: Sequence[IndexField], prefix: bytes) -> str:
+    name = re.sub(r"\W+", "_", "_".join(["by", *(each.path for each in fields)]), flags=re.ASCII)[:64]
+    text = prefix.partition(b"{")[0].decode(errors="replace")
+    words = ["--prefix", text] if text and text.isprintable() else []
+    words += [word for field in fields for word in ("--field", str(field))]
+    return shlex.join(["ringhold", "index", "create", name, *words])
+
+
+def advice_on(access: Access, root: Scope) -> str:
+    """How a query that an index serves could read less. Empty if nothing is known."""
+    place = len(access.selected) - 1
+    field = access.definition.fields[place]
+    if field.has_positions:  # the advice would exclude the arrays that the path is meant for
+        return ""
+    path = own_path(field)
+    arrays = [path_text((*path[:depth], "0")) for depth in range(1, len(path) + 1)]
+    narrower = values_of(field, replace(root, absent=root.absent | {(*path[:d], "0") for d in range(1, len(path) + 1)}))
+    if narrower is None or (narrower.has_start, narrower.has_end) != (True, True):
+        return ""
+    if access.selected[place].has_start and access.selected[place].has_end:
+        return ""
+    added = json.dumps({each: {"$exists": False} for each in arrays}, ensure_ascii=False)
+    return f"if a record has ever had several values in {field.path}, only one bound is used. For both, add {added}"

@@ -1,0 +1,39 @@
+"""What a gateway does with the filter of a request. Leaders evaluate it (reading/filtered_queries.py).
+
+Version 0.2.0 would ignore the field `filter`. A filtered request therefore uses a new case of its `oneof`, which that
+version rejects, and gateways pass filters to leaders only from feature level 3.
+"""
+
+from collections.abc import Sequence
+
+from .....api._internal.filters.parsing import Filter, parse_filter
+from .....api._internal.wire.filtered import Filterable
+from .....ring.feature_levels import FILTERS_LEVEL
+from .....ring.topology import Topology
+from ....runtime.slices import with_pauses
+from ....statemachine.encoding import value_in_row
+from ....statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
+
+
+def filter_of(request: Filterable, topology: Topology) -> Filter | None:
+    """None if all records match. Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
+    if not request.filter:
+        return None
+    parsed = parse_filter(request.filter)
+    if parsed.is_empty:
+        return None
+    if topology.feature_level < FILTERS_LEVEL:
+        raise not_enabled(FILTERS_LEVEL, topology.feature_level)
+    check_notation_enabled(parsed, topology.feature_level)
+    check_length_enabled(parsed, topology.feature_level)
+    return parsed
+
+
+def filter_identity(wanted: Filter | None) -> list[Sequence[bytes]]:
+    """What binds a page token to a filter. Without one it adds nothing, so the tokens of earlier releases fit."""
+    return [] if wanted is None else [(b"filter", wanted.text.encode())]
+
+
+async def row_matches(wanted: Filter, row: bytes) -> bool:
+    """Tests one record that the gateway has read, with pauses (P8)."""
+    return await with_pauses(wanted.matches_sliced(value_in_row(row)))
