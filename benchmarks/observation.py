@@ -42,7 +42,7 @@ def without_observation(function: Any) -> Any:
 
 def counted_functions() -> list[Callable[[bytes], Any]]:
     """Each makes the coroutine of a request: the node's and the client's, with and without observation."""
-    from ringhold import Client
+    from ringhold.api.client._blocking.sender import Sender
     from ringhold.api.client._core.calls import Finish
     from ringhold.api.limits import Limits
     from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
@@ -79,12 +79,12 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
     )
     dispatcher.report_to(RequestObserver(node))
     caller = Caller((), lambda: "ipv4:10.0.0.1:5000", nothing, bool)
-    client = part(_tracer=None, _connections=part(start=Finish))
+    client = part(_tracer=None, connections=part(start=Finish))
 
     def serve(call: Any, request: bytes) -> None:
         next(call(dispatcher, method, request, caller, 1.0).__await__(), None)
 
-    run = Client._run  # noqa: SLF001
+    run = Sender.run
     return [
         *(partial(serve, call) for call in (Dispatcher.call, without_observation(Dispatcher.call))),
         *(partial(each, client) for each in (run, without_observation(run))),

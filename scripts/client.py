@@ -66,6 +66,7 @@ CLASSES = (
     "RateLimiter",
     "Results",
     "Run",
+    "Sender",
     "StoredActions",
     "Transaction",
     "TransactionQuery",

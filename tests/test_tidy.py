@@ -366,6 +366,17 @@ def test_a_circle_of_imports_is_found() -> None:
     assert set(circle_in({name: ast.parse(text) for name, text in sources.items()})) == set(sources)
 
 
+def private_client_members_in(tree: ast.Module) -> list[str]:
+    private = [each for each in nodes_of(tree) if isinstance(each, ast.Attribute) and re.match("_[a-z]", each.attr)]
+    return [ast.unparse(each) for each in private if ast.unparse(each.value).endswith("client")]
+
+
+def test_the_client_class_is_only_a_facade() -> None:
+    """Other modules use its public methods, or the sender below it."""
+    found = {name_of(path): used for path, tree in trees(PRODUCT) if (used := private_client_members_in(tree))}
+    assert found == {f"api/client/{form}/sender.py": ["client._sender"] for form in ("_async", "_blocking")}
+
+
 def test_connections_are_opened_without_proxies() -> None:
     """A proxy in the environment is meant for the web; benchmarks and scripts run behind one, too."""
     assert violations([*PRODUCT, *python_files("benchmarks", "scripts")], BUT_FOR_TESTS) == []

@@ -13,6 +13,8 @@ from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
+from ..client._blocking.paging import names_with_entries
+from ..client._blocking.sender import sender_of
 from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
@@ -274,7 +276,7 @@ class RestorePlanner:
 
     def _check_names_are_free(self, names: set[str]) -> None:
         """No index can be declared while a record has an explicit entry under its name."""
-        taken = self._client._names_with_entries() if names else []  # noqa: SLF001 - not for programs
+        taken = names_with_entries(sender_of(self._client)) if names else []
         for name in sorted(names.intersection(taken)):
             for match in self._client.find(name, with_records=False):
                 if self._stays(match.key):

@@ -6,6 +6,7 @@ Every step can be repeated, so a resumed restore runs all of them. It reports on
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
 from threading import Lock
 
@@ -14,6 +15,8 @@ from .._internal.indexes.index_definitions import why_outdated
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
+from ..client._blocking.paging import names_with_entries
+from ..client._blocking.sender import sender_of
 from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, RingholdError, format_key
 from .admissibility import check_no_rebuild
@@ -221,7 +224,7 @@ class BackupRestorer:
             return True
         # An explicit entry under its name has failed it there, and keeps it from being declared here.
         is_declared = any(each.name == index.name for each in self._patience.call(self._client.list_indexes))
-        list_names = self._client._names_with_entries  # noqa: SLF001 - not for programs
+        list_names = partial(names_with_entries, sender_of(self._client))
         return not is_declared and index.name in self._patience.call(list_names)
 
     def _explain_failure(self, index: ArchivedIndex, error: RingholdError) -> str:

@@ -34,6 +34,7 @@ from ._async.watch import AsyncWatch
 from ._blocking.admin import Admin
 from ._blocking.client import Client
 from ._blocking.iterators import Matches, Results
+from ._blocking.sender import sender_of
 from ._blocking.view import View
 from ._blocking.watch import Watch
 from ._core import access, cluster_operations, config, retry_groups, value_codecs
@@ -100,6 +101,7 @@ def add_to_client(name: str) -> None:
             add_keywords(kind, method, timeout_s="timeout")
         add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
         add_methods(kind, indexes="index_sizes")
+        add_member(kind, "_transaction_turns", property(lambda client: sender_of(client).transaction_turns))
         adapt_subclasses(kind)
     for reader in (Client, AsyncClient, View, AsyncView):
         add_methods(reader, index_definitions="list_indexes")
@@ -150,7 +152,8 @@ def adapt_subclasses(client_class: Any) -> None:
 def add_admin_methods(client_class: type, admin_class: type) -> None:
     def admin_of(client: Any) -> object:
         """A subclass or a mock that replaces `change` or `change_access` also gets the calls of their short forms."""
-        admin = admin_class(client._core, client._run)
+        sender = sender_of(client)
+        admin = admin_class(sender.core, sender.run)
         for name in ("change", "change_access"):
             own = getattr(client, name)
             if getattr(own, "__func__", None) is not methods[name]:

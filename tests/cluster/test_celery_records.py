@@ -172,8 +172,13 @@ class LossyClient(Client):
 
     calls_left = 0
 
+    def __init__(self, *arguments, **options) -> None:
+        super().__init__(*arguments, **options)
+        self._send = self._sender.run
+        self._sender.run = self._run
+
     def _run(self, call):
-        result = super()._run(call)
+        result = self._send(call)
         self.calls_left -= 1
         if self.calls_left == 0:
             raise InDoubt("IN_DOUBT", "the answer is lost")

@@ -109,7 +109,7 @@ with Client(sys.argv[1]) as client:
         client.set(str(key), "v")
     print(flush=True)
     input()
-    while not any("@" in address for address in client._core.routing.nodes):
+    while not any("@" in address for address in client._sender.core.routing.nodes):
         for key in range(32):
             client.set(str(key), "w")
     print(flush=True)

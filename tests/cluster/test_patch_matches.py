@@ -9,6 +9,7 @@ import pytest
 from support.command_line import runner_for
 
 from ringhold import AsyncClient, Client, Incomplete, InvalidRequest, ModelMismatch, PartlyPatched, Set, Unavailable
+from ringhold.api.client._blocking.sender import Sender
 
 pytestmark = pytest.mark.long
 
@@ -46,7 +47,7 @@ def test_a_call_that_loses_a_response_is_resumed_with_an_exact_number(shared_one
     with Client([shared_one.grpc]) as client:
         view = client.namespace("matched-many/").with_codec("json")
         view.batch([Set(str(number), {"n": 0}) for number in range(600)])
-        run, pages = Client._run, []
+        run, pages = Sender.run, []
 
         def losing(self, call):
             pages.append(run(self, call))
@@ -55,7 +56,7 @@ def test_a_call_that_loses_a_response_is_resumed_with_an_exact_number(shared_one
             return pages[-1]
 
         with monkeypatch.context() as patched:
-            patched.setattr(Client, "_run", losing)
+            patched.setattr(Sender, "run", losing)
             with pytest.raises(PartlyPatched, match="at least 256") as caught:
                 view.patch_matches({}, add={"n": 1}, allow_scan=True)
         assert view.patch_matches({}, add={"n": 1}, allow_scan=True, resume_token=caught.value.resume_token) == 344

@@ -117,7 +117,7 @@ def test_a_client_connects_directly(three_with_tls: Sequence[NodeProcess]) -> No
             client.get("k", default=None)
             return any(each.has_answered for node in pool._by_address.values() for each in node.idle)
 
-        pool = client._connections._direct
+        pool = client._sender.connections._direct
         wait_until(is_connected, "a call is answered over a direct connection")
         assert any("ringhold_direct_connections 0" not in metrics_of(node) for node in three_with_tls)
 

@@ -371,7 +371,7 @@ async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str
         expected = [sum((key == target) - (key == source) for source, target in pairs) for key in keys]
         assert [each.value.balance for each in await accounts.get_many(keys)] == expected
         assert len(runs) <= 2 * len(pairs)
-        assert not client._transaction_turns
+        assert not client._sender.transaction_turns
 
 
 def test_threads_take_turns(client: Client) -> None:

@@ -114,7 +114,7 @@ class Cluster:
         endpoints = [machine.grpc_address for machine in self._machines.values()]
         client = AsyncClient(endpoints, config=ClientConfig(direct=False, **self._world.client))
         for name in (*EXPLICIT_INDEXES, *DEFINITIONS):  # conditions name them on purpose while they have no entries
-            client._suspicions.take("condition", name)
+            client._sender.suspicions.take("condition", name)
         return client
 
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":

@@ -41,16 +41,16 @@ async def ranked_accounts(**limits):
 
 def between_requests(client, write):
     """Runs `write` after each request of the client."""
-    run = client._run
+    run = client._sender.run
 
     async def run_and_write(call):
         result = await run(call)
-        client._run = run
+        client._sender.run = run
         await write()
-        client._run = run_and_write
+        client._sender.run = run_and_write
         return result
 
-    client._run = run_and_write
+    client._sender.run = run_and_write
 
 
 @pytest.mark.parametrize("needed_level", [4, 99], ids=["walk", "cluster without walks"])

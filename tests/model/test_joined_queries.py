@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import RingholdError, Set
 from ringhold.api._internal.wire import joining
-from ringhold.api.client._core import calls, page_calls
+from ringhold.api.client._sender.core import calls, page_calls
 from ringhold.api.errors import error_for
 from ringhold.node.gateway.queries.execution.coverage import Coverage
 
@@ -80,7 +80,7 @@ async def test_each_member_gets_its_own_answer(way, monkeypatch):
 
 async def queries_per_request(cluster, client, latency_s):
     """Of 64 callers that have begun at different times, and ask again at once. All requests must be for shares."""
-    send_all, requests, answers = client._connections.send_all, [], []
+    send_all, requests, answers = client._sender.connections.send_all, [], []
 
     async def slowly(sends):
         requests.append(len(sends))
@@ -97,7 +97,7 @@ async def queries_per_request(cluster, client, latency_s):
 
     before = through_gateways()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(client._connections, "send_all", slowly)
+        patch.setattr(client._sender.connections, "send_all", slowly)
         await asyncio.gather(*map(call, range(64)))
     assert through_gateways() == before
     assert min(requests) > 3
@@ -201,13 +201,16 @@ async def test_the_others_go_on_if_the_first_member_is_cancelled():
 async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_party():
     """The rest of its time is too short to ask again."""
     async with shop(ask_leaders=False) as (_, client):
-        alone, send = [await outcome(find(client, value, timeout=1)) for value in TEXTS], client._connections.send
+        alone, send = (
+            [await outcome(find(client, value, timeout=1)) for value in TEXTS],
+            client._sender.connections.send,
+        )
 
         async def from_afar(request):
             await pass_time(min(0.7, request.timeout_s))
             return await send(request) if request.timeout_s > 0.7 else calls.AttemptFailed(error_for("NO_ANSWER", ""))
 
-        client._connections.send = from_afar
+        client._sender.connections.send = from_afar
         assert await asyncio.gather(*(outcome(find(client, value, timeout=1)) for value in TEXTS)) == alone
 
 
@@ -228,14 +231,14 @@ async def test_values_are_looked_up_by_their_claims_once_their_index_is_unique(c
 async def check_that_writes_are_found():
     async with shop() as (_, client):
         await outcome(find(client, "a"))
-        send_all = client._connections.send_all
+        send_all = client._sender.connections.send_all
 
         async def with_late_responses(sends):
             events = await send_all(sends)
             await pass_time(0.5)
             return events
 
-        client._connections.send_all = with_late_responses
+        client._sender.connections.send_all = with_late_responses
         earlier = asyncio.gather(*(outcome(find(client, "a")) for _ in range(4)))
         await pass_time(0.1)
         await client.set("k-", '{"v": "a"}')

@@ -230,8 +230,8 @@ async def test_bad_offsets_are_refused():
             await client.query({}, offset=1, allow_scan=True).delete()
         for fields in ({"offset": 10_001}, {"offset": 1, "count_only": True}):
             with pytest.raises(InvalidRequest, match="offset"):
-                await client._run(
-                    client._core.bulk_read(QueryRequest(criteria=Criteria(allow_scan=True), **fields), None)
+                await client._sender.run(
+                    client._sender.core.bulk_read(QueryRequest(criteria=Criteria(allow_scan=True), **fields), None)
                 )
 
 

@@ -16,7 +16,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import DuplicateValue, Get, Index, InvalidRequest, ModelMismatch, Patch, ReadOnly, Set
 from ringhold.api._internal.wire.read_tokens import decode_read_token
 from ringhold.api.client._async.turns import AsyncTurn
-from ringhold.api.client._core.query_pages import criteria_of
+from ringhold.api.client._sender.core.query_pages import criteria_of
 from ringhold.api.client.operations import CompareRead
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
@@ -362,7 +362,7 @@ async def test_the_entries_of_other_shards_do_not_use_up_the_limit_of_a_small_on
 
 async def token_of(client, wanted=None):
     request = QueryRequest(criteria=criteria_of(wanted, "b/{attic}/"))
-    return CompareRead((await client._run(client._core.guarded_query(request, None))).read_token)
+    return CompareRead((await client._sender.run(client._sender.core.guarded_query(request, None))).read_token)
 
 
 @pytest.mark.parametrize("other", ["b/{attic}/other", f"b/{{{FAR}}}/other"])

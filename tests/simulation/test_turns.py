@@ -15,8 +15,8 @@ from support.rivals import as_rival
 from support.virtual_time import end_tasks, eventually, pass_time
 
 from ringhold import AsyncClient, RingholdError
-from ringhold.api.client._core.calls import AttemptFailed, Call, Event, ResponseReceived, SendRequest
-from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.client._sender.core.calls import AttemptFailed, Call, Event, ResponseReceived, SendRequest
+from ringhold.api.client._sender.core.client_core import ClientCore
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.kv_pb2 import TransactRequest
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
@@ -35,7 +35,7 @@ def virtual_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("transactions", "turns"):
         monkeypatch.setattr(f"ringhold.api.client._async.{module}.now_s", now)
     rng = Random(1)
-    monkeypatch.setattr("ringhold.api.client._core.conflicts.random.SystemRandom", lambda: rng)
+    monkeypatch.setattr("ringhold.api.client._sender.core.conflicts.random.SystemRandom", lambda: rng)
 
 
 class SimulatedConnections:
@@ -89,8 +89,8 @@ class Bank:
         simulator = self._cluster.simulator
         endpoints = simulator.clients[0].endpoints
         client: Any = AsyncClient(endpoints)
-        client._core = ClientCore(endpoints=endpoints, timeout=10, config=None, rng=Random(self._rng.random()))
-        client._connections = SimulatedConnections(ClientNetwork(simulator._client_network))
+        client._sender.core = ClientCore(endpoints=endpoints, timeout=10, config=None, rng=Random(self._rng.random()))
+        client._sender.connections = SimulatedConnections(ClientNetwork(simulator._client_network))
         return client
 
     async def open(self) -> None:
@@ -166,7 +166,7 @@ def test_a_slow_function_gets_its_turn_from_a_fast_one_that_never_loses() -> Non
 def test_a_transaction_without_rivals_asks_for_no_turn() -> None:
     async def scenario(bank: Bank, _: FaultFreeCluster) -> None:
         await bank.transfer(client := bank.client())
-        assert (bank.runs, client._connections.turn_requests) == (1, 0)
+        assert (bank.runs, client._sender.connections.turn_requests) == (1, 0)
 
     with_bank(2, scenario)
 
@@ -211,7 +211,7 @@ def test_a_commit_is_reported_although_its_turn_cannot_be_ended() -> None:
     async def scenario(bank: Bank, _: FaultFreeCluster) -> None:
         holder = await holder_of_the_turn(bank, bank.client())
         client = bank.client()
-        client._connections.closes_after_commit = True
+        client._sender.connections.closes_after_commit = True
         await bank.transfer(client)
         assert bank.queued_keys() == 2
         await end_tasks([holder])
@@ -257,8 +257,8 @@ def test_nodes_without_turns_are_asked_once() -> None:
     async def scenario(bank: Bank, _: FaultFreeCluster) -> None:
         clients = [bank.client() for _ in range(4)]
         for client in clients:
-            client._connections.refusal = error_for(Reason.UNIMPLEMENTED, "the endpoint does not know this call")
+            client._sender.connections.refusal = error_for(Reason.UNIMPLEMENTED, "the endpoint does not know this call")
         await asyncio.gather(*(bank.transfer_until(each, lambda: len(bank.latencies_s) >= 20) for each in clients))
-        assert 0 < max(client._connections.turn_requests for client in clients) <= len(NODES)
+        assert 0 < max(client._sender.connections.turn_requests for client in clients) <= len(NODES)
 
     with_bank(2, scenario)

@@ -92,7 +92,7 @@ def client_over(front: NodeFront, node: NodeProcess, **given: Any) -> Client:
     """A client that uses only gRPC, or has its direct connections already. Otherwise its first calls would use gRPC."""
     client = Client([node.grpc], config=ClientConfig(direct=front == "direct"), **given)
     if front == "direct":
-        pool = client._connections._direct
+        pool = client._sender.connections._direct
 
         def is_connected(address: str) -> bool:
             if (taken := pool.take(address, now_s())) is not None:

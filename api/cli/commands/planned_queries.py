@@ -66,13 +66,14 @@ def check_goes_with_token(*other_options: object) -> None:
 
 
 def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOptions, shown: QueryOutput) -> None:
+    from ...client._blocking.sender import sender_of
     from ...client._blocking.transaction_queries import records_and_token
     from ...client._core.query_pages import criteria_of, query_request
 
     check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
     request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
     with options.connect() as client:
-        options.show(guarded_view(*records_and_token(client, request, shown.limit)))
+        options.show(guarded_view(*records_and_token(sender_of(client), request, shown.limit)))
 
 
 @app.subcommand(

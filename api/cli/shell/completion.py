@@ -10,6 +10,8 @@ from prompt_toolkit.document import Document
 
 from ..._internal.indexes.conversions import Conversion
 from ...client import Client
+from ...client._blocking.paging import names_with_entries
+from ...client._blocking.sender import sender_of
 from ...errors import RingholdError
 from ..commands.transactions import verbs
 from ..errors import CommandFailed
@@ -62,7 +64,7 @@ class ClusterNames:
 
     def _list_indexes(self) -> None:
         try:
-            self._indexes = self._client._names_with_entries()  # noqa: SLF001 - not for programs
+            self._indexes = names_with_entries(sender_of(self._client))
         except (RingholdError, ValueError):  # ValueError: the shell has ended and closed the client
             self._indexes = []
 

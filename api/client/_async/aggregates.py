@@ -1,7 +1,6 @@
 """Fetches all pages of an aggregate, and merges them."""
 
 from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING
 
 from ..._internal.aggregates.accumulation import Accumulation
 from ..._internal.aggregates.merging import GROUPS_MAX
@@ -12,18 +11,17 @@ from ..._internal.slicing import finished
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 from ..results import Record
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
+from .paging import all_pages
+from .sender import AsyncSender
 
 
 async def fetch_aggregate(
-    client: "AsyncClient", criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
+    sender: AsyncSender, criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
 ) -> Aggregate:
     """A page is merged only when it has arrived, and its retry has the same token, so no part counts twice."""
     report = new_report(named, groups_max)
     request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
-    async for page in client._all_pages(request, timeout):
+    async for page in all_pages(sender, request, timeout):
         finished(report.merged.add(page.parts))
         report.examined += page.examined
     return finished(report.aggregate())

@@ -1,16 +1,11 @@
 """The client that programs create. See docs/reference/python.md."""
 
-import asyncio
-import json
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import cached_property
-from math import inf
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
 
-from ....ring.feature_levels import WALKS_LEVEL
 from ..._internal.arguments import (
     Duration,
     NoDefault,
@@ -23,11 +18,9 @@ from ..._internal.arguments import (
     to_bytes,
     wrong_type,
 )
-from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
+from ..._internal.indexes.index_values import CompoundValue, IndexValue
 from ..._internal.indexes.selections import requested_definition
 from ...errors import (
-    TRANSIENT_ERRORS,
-    Incomplete,
     InDoubt,
     KeyNotFound,
     Reason,
@@ -35,7 +28,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
-from ...proto.ringhold.v1.indexes_pb2 import CancelRebuildRequest, DropIndexRequest, ListDefinitionsRequest
+from ...proto.ringhold.v1.indexes_pb2 import CancelRebuildRequest, DropIndexRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     DeleteMatchesRequest,
     ListIndexesRequest,
@@ -44,19 +37,15 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
-from .._core.client_core import ClientCore, find_tracer, query_pages_module
+from .._core.client_core import ClientCore, query_pages_module
 from .._core.config import ClientConfig
 from .._core.declared_indexes import (
     MAY_BE_BUILDING,
     DeclaredIndex,
     DeclaredIndexState,
-    IndexListing,
-    RecentIndexes,
     checked_name,
     create_request,
     declared_index_of,
-    listing_of,
     not_built,
     rebuild_request,
     rebuilt_index,
@@ -73,7 +62,6 @@ from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
-    EDIT_NAMES,
     Bounds,
     Consistency,
     Delete,
@@ -113,13 +101,32 @@ from ..results import (
     WithPrevious,
 )
 from .admin import AsyncAdmin
-from .connections import LANES_WITH_WINDOW, AsyncConnections
-from .flow import run_in_flow
+from .connections import AsyncConnections
 from .iterators import AsyncMatches, AsyncResults
+from .paging import (
+    PAUSES_S,
+    all_pages,
+    counted_entries,
+    delete_pages,
+    index_after_pause,
+    index_listing,
+    next_page,
+    value_counts,
+    warn_of_moving_records,
+)
 from .queries import AsyncQuery
 from .query_actions import AsyncStoredActions
+from .query_warnings import (
+    explain_no_entries,
+    explain_no_matches,
+    explain_no_records,
+    explain_order,
+    sample_values,
+    warn_of_dotted_names,
+)
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
+from .sender import AsyncSender
 from .transact import AsyncTransaction
 from .view import AsyncView
 from .watch import AsyncWatch, PresentPage
@@ -127,20 +134,14 @@ from .watch import AsyncWatch, PresentPage
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .._core.hints import Suspicions
     from .._models.model_writes import OnLoss
     from .collection import AsyncCollection
     from .transactions import AsyncTransactionScope
-    from .turns import AsyncTurn, AsyncTurns
 
 Default = TypeVar("Default")
 
 GETS_IN_BATCH_MAX = 500
 """Nodes accept batches of 1,000 operations and 3 MiB. 500 keys of 4 KiB, which is the limit of a key, take 2 MiB."""
-
-PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
-PAUSE_S_MAX = 1.0
-"""The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
 
 
 class AsyncClient:
@@ -177,36 +178,25 @@ class AsyncClient:
             settings = environment_settings() if endpoints is None else url_settings(endpoints)
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
         token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
-        self._core = ClientCore(
-            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
-        )
-        self._connections = AsyncConnections(
-            config=self._core.config, routing=self._core.routing, tls=ClientTls.load(tls), tokens=tokens
-        )
-        self._tracer = find_tracer()
-        self._turn_queue: dict[AsyncTurn, None] = {}
+        core = ClientCore(endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom())
+        connections = AsyncConnections(config=core.config, routing=core.routing, tls=ClientTls.load(tls), tokens=tokens)
+        self._sender = AsyncSender(core, connections)
 
     def __repr__(self) -> str:
-        return f"<AsyncClient of {', '.join(self._core.endpoints)}: {self._connections}>"
+        return f"<AsyncClient of {', '.join(self._sender.core.endpoints)}: {self._sender.connections}>"
 
     @property
     def default_timeout_s(self) -> float:
         """The timeout, in seconds, of calls that do not specify one."""
-        return self._core.call_timeout_s(None)
-
-    @property
-    def _transaction_turns(self) -> "AsyncTurns":
-        """The turns of transactions, which the views of a client share."""
-        from .turns import AsyncTurns
-
-        # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
-        return AsyncTurns(queue=self._turn_queue, core=self._core, run=self._run)
+        return self._sender.core.call_timeout_s(None)
 
     @property
     def admin(self) -> AsyncAdmin:
         """The administration of the cluster: its nodes, users, roles and tokens."""
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
-        admin: AsyncAdmin = vars(self)["admin"] if "admin" in vars(self) else AsyncAdmin(self._core, self._run)
+        admin: AsyncAdmin = (
+            vars(self)["admin"] if "admin" in vars(self) else AsyncAdmin(self._sender.core, self._sender.run)
+        )
         return admin
 
     @admin.setter
@@ -231,7 +221,7 @@ class AsyncClient:
 
         Later calls, and readers of open watches, get ValueError. A forked process closes only its own connections.
         """
-        await self._connections.close()
+        await self._sender.connections.close()
 
     @overload
     async def get(
@@ -264,7 +254,7 @@ class AsyncClient:
         answer, even without a leader. The record or the KeyNotFound error then reports the lag in `behind_ms`.
         """
         try:
-            return await self._run(self._core.get(key, timeout, consistency))
+            return await self._sender.run(self._sender.core.get(key, timeout, consistency))
         except KeyNotFound:
             if default is NoDefault.NO_DEFAULT:
                 raise
@@ -294,7 +284,7 @@ class AsyncClient:
         """
         whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
         if check_bool("atomic", atomic) and (distinct := list(dict.fromkeys(whole_keys))):
-            done = await self._run(self._core.get_together(distinct, consistency, timeout))
+            done = await self._sender.run(self._sender.core.get_together(distinct, consistency, timeout))
             found = {each.key: each for each in done.results if isinstance(each, Record)}
             return [found.get(key) for key in whole_keys]
         all_gets = [Get(key, consistency) for key in whole_keys]
@@ -368,7 +358,9 @@ class AsyncClient:
         request = SetRequest()  # without a `Set`: creating a frozen dataclass would add an eighth to the whole call
         fill_set(request, key, value, indexes, ttl, keep_ttl)
         fill_condition(request, if_absent, if_present, if_version)
-        return await self._run(self._core.mutation_call(request, request_id, anchor, timeout, return_previous))
+        return await self._sender.run(
+            self._sender.core.mutation_call(request, request_id, anchor, timeout, return_previous)
+        )
 
     @overload
     async def delete(
@@ -396,7 +388,7 @@ class AsyncClient:
         See `set` for the conditions, `return_previous` and InDoubt.
         """
         mutation = Delete(key, request_id, anchor, if_present=if_present, if_version=if_version)
-        return await self._run(self._core.mutate(mutation, timeout, return_previous))
+        return await self._sender.run(self._sender.core.mutate(mutation, timeout, return_previous))
 
     @overload
     async def increment(
@@ -433,7 +425,7 @@ class AsyncClient:
         mutation = Increment(
             key, by, request_id, anchor, ttl=ttl, if_absent=if_absent, if_present=if_present, if_version=if_version
         )
-        return await self._run(self._core.mutate(mutation, timeout, return_previous))
+        return await self._sender.run(self._sender.core.mutate(mutation, timeout, return_previous))
 
     @overload
     async def update(
@@ -495,7 +487,7 @@ class AsyncClient:
             await self.set(key, value, entries, **options)
             return value
 
-        return await read_and_write(read, write, now_s() + self._core.call_timeout_s(timeout))
+        return await read_and_write(read, write, now_s() + self._sender.core.call_timeout_s(timeout))
 
     @overload
     async def patch(
@@ -576,26 +568,9 @@ class AsyncClient:
         if isinstance(merge, dict):
             for name, member in merge.items():
                 if isinstance(member, dict) or "." in str(name):
-                    await self._warn_of_dotted_names(key, merge)
+                    await warn_of_dotted_names(self, key, merge)
                     break
-        return await self._run(self._core.patch(mutation, timeout, return_record))
-
-    async def _warn_of_dotted_names(self, key: Text, merge: dict[str, Any]) -> None:
-        """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
-        from .._core import hints
-
-        if not (paths := [each for each in hints.dotted_names(merge) if self._suspicions.take("dotted name", each)]):
-            return
-        document = None
-        with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
-            document = json.loads((await self.get(key, timeout=hints.PROBE_TIMEOUT_S)).value)
-        for path in paths:
-            if hints.hides_nested_field(document, path):
-                parent, _, rest = path[-1].partition(".")
-                hints.warn_program(
-                    f"the patch treats {path[-1]!r} as a literal name, and does not change the object {parent!r}. "
-                    f"To change a nested field, write {{{parent!r}: {{{rest!r}: …}}}}"
-                )
+        return await self._sender.run(self._sender.core.patch(mutation, timeout, return_record))
 
     async def touch(
         self,
@@ -612,7 +587,7 @@ class AsyncClient:
         Raises KeyNotFound if the key does not exist. See `set` for `if_version` and InDoubt.
         """
         mutation = Touch(key, ttl, request_id, anchor, if_version=if_version)
-        return cast("int", await self._run(self._core.mutate(mutation, timeout)))
+        return cast("int", await self._sender.run(self._sender.core.mutate(mutation, timeout)))
 
     async def transaction(
         self,
@@ -640,8 +615,8 @@ class AsyncClient:
 
     def transact(self) -> AsyncTransaction:
         """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
-        self._connections.check_usable()
-        return AsyncTransaction(self._core, self._run)
+        self._sender.connections.check_usable()
+        return AsyncTransaction(self._sender.core, self._sender.run)
 
     async def resolve(
         self,
@@ -658,7 +633,9 @@ class AsyncClient:
         Raises InvalidRequest if any of the three is missing. If the call raises Unavailable or Overloaded, the outcome
         is still unknown and you can call it again.
         """
-        return await self._run(self._core.resolve(wire.resolve_request(error, request_id, anchor, key), timeout))
+        return await self._sender.run(
+            self._sender.core.resolve(wire.resolve_request(error, request_id, anchor, key), timeout)
+        )
 
     async def batch(
         self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
@@ -671,8 +648,8 @@ class AsyncClient:
         Writes to the same key are applied in order, unless they have their own `request_id`. A Get may or may not see
         the batch's writes.
         """
-        batch = self._core.batch(operations, request_id, timeout)
-        return batch.results(await self._connections.run_all(batch.calls, self._outcome_of))
+        batch = self._sender.core.batch(operations, request_id, timeout)
+        return batch.results(await self._sender.connections.run_all(batch.calls, self._sender.outcome_of))
 
     @overload
     def find(
@@ -746,8 +723,8 @@ class AsyncClient:
           `previous_page_token`, to get the preceding `limit` matches.
         * `consistency`: "stale" lets any replica answer. The iterator reports the lag in `behind_ms`.
         """
-        self._connections.check_usable()
-        page_timeout_s = self._core.call_timeout_s(timeout)
+        self._sender.connections.check_usable()
+        page_timeout_s = self._sender.core.call_timeout_s(timeout)
         selected = selector("value", value, prefix, start, end)
         query = wire.with_fields(wire.query_request(name, selected, prefix, start, end, where, hash_tag), fields)
         pages = Pages(
@@ -760,11 +737,11 @@ class AsyncClient:
             allow_partial=allow_partial,
         )
         pages.begin(page_token)
-        matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
+        matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if where:
-            matches._after_empty_page(lambda: self._explain_no_matches(where))
+            matches._after_empty_page(lambda: explain_no_matches(self, where))
         if not (page_token or allow_partial or pages.stale or hash_tag or limit == 0):  # a probe needs all leaders
-            matches._explain_none = lambda: self._explain_no_entries(name, value, start, end)
+            matches._explain_none = lambda: explain_no_entries(self, name, value, start, end)
         return matches
 
     def query(
@@ -798,22 +775,22 @@ class AsyncClient:
         See `find` for the other options.
         """
         queries = query_pages_module()
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         request = queries.query_request(queries.criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
         pages = queries.QueryPages(
             query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
         )
-        timeout_s = self._core.call_timeout_s(timeout)
+        timeout_s = self._sender.core.call_timeout_s(timeout)
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,
             page_token=page_token,
-            on_long_count=self._warn_of_moving_records,
-            on_ordered=self._explain_order,
+            on_long_count=partial(warn_of_moving_records, self._sender),
+            on_ordered=partial(explain_order, self),
             actions=AsyncStoredActions(client=self, criteria=request.criteria, timeout_s=timeout_s),
-            send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
+            send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
         if request.criteria.filter and not page_token and limit != 0:
-            results._explain_none = lambda: self._explain_no_records(request.criteria.filter, request.criteria.prefix)
+            results._explain_none = lambda: explain_no_records(self, request.criteria.filter, request.criteria.prefix)
         return results
 
     async def aggregate(
@@ -845,131 +822,13 @@ class AsyncClient:
 
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
-        aggregate = await fetch_aggregate(self, criteria, named, groups_max, timeout)
+        aggregate = await fetch_aggregate(self._sender, criteria, named, groups_max, timeout)
         for path, result in ordered_texts(named, aggregate):
-            if self._suspicions.take("ordered text", (criteria.prefix, path)):
-                warn_of_ordered_texts(path, result, await self._sample(criteria.prefix))
+            if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
+                warn_of_ordered_texts(path, result, await sample_values(self, criteria.prefix))
         if criteria.filter and not aggregate.total.count:
-            await self._explain_no_records(criteria.filter, criteria.prefix)
+            await explain_no_records(self, criteria.filter, criteria.prefix)
         return aggregate
-
-    @cached_property
-    def _recent_indexes(self) -> RecentIndexes:
-        """Collections share them, because a program may make one for each call."""
-        return RecentIndexes()
-
-    @cached_property
-    def _suspicions(self) -> "Suspicions":
-        """What the client has looked into for a warning. Its module is loaded on first use."""
-        from .._core.hints import Suspicions
-
-        return Suspicions()
-
-    async def _explain_no_matches(self, where: Where | None) -> None:
-        """Warns of a condition on a name that is no index. To the cluster, that is an index without entries."""
-        from .._core.hints import PROBE_TIMEOUT_S, warn_program
-
-        for name in where or ():
-            if self._suspicions.take("condition", name) and await self._is_no_index(name, PROBE_TIMEOUT_S):
-                warn_program(
-                    f"the query finds nothing, because {name!r} in its conditions is not a declared index and has no "
-                    "entries. A condition names an index, not a field: declare an index on the field"
-                )
-
-    async def _explain_no_entries(self, name: str, value: object, start: object, end: object) -> None:
-        """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
-        from .._core.hints import (
-            PROBE_TIMEOUT_S,
-            TypedSelection,
-            is_number,
-            is_numeric_text,
-            values_by_field,
-            warn_program,
-        )
-
-        if (meant := self._suspicions.meant_index(name)) and await self._is_no_index(name, PROBE_TIMEOUT_S):
-            warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
-        for place, values in enumerate(() if isinstance(value, TypedSelection) else values_by_field(value, start, end)):
-            is_text = all(map(is_numeric_text, values))
-            if is_text != all(map(is_number, values)) and self._suspicions.take("index value", (name, place, is_text)):
-                found = await self._sample_of_index(name, place)
-                if is_text and found and all(map(is_number, found)):
-                    warn_program(f"nothing is found in index {name!r} by a string, because it contains numbers")
-                elif not is_text and found and all(map(is_numeric_text, found)):
-                    warn_program(f"nothing is found in index {name!r} by a number, because it contains numeric strings")
-
-    async def _sample_of_index(self, name: str, place: int) -> list[object]:
-        """Some values of the field at `place`. Of the first: one that begins with a sign or a digit, and a number."""
-        from .._core.hints import PROBE_TIMEOUT_S, SAMPLE_ENTRIES
-
-        ranges: list[tuple[Any, Any]] = [(None, None)] if place else [("-", ":"), (-inf, inf)]
-        limit = SAMPLE_ENTRIES if place else 1
-        found: list[object] = []
-        try:
-            for start, end in ranges:
-                matches = self.find(
-                    name, start=start, end=end, limit=limit, with_records=False, timeout=PROBE_TIMEOUT_S
-                )
-                for match in await matches._next_page() or ():
-                    whole = match.decoded_index_value
-                    found += (whole if isinstance(whole, tuple) else (whole,))[place : place + 1]
-            if place and found:
-                listed = await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), PROBE_TIMEOUT_S))
-                if any(":number" in it for each in listed.indexes for it in each.definition.fields[place : place + 1]):
-                    return []  # it converts the text of a query too
-        except RingholdError:  # also that of a first field with a conversion, which has no texts
-            return []
-        return [each for each in found if each is not None]
-
-    async def _explain_no_records(self, filter: str, prefix: bytes) -> None:
-        """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
-        from ..._internal.filters.parsing import parse_filter
-        from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
-
-        compared = sorted(compared_with_numbers(parse_filter(filter).root))
-        if paths := [each for each in compared if self._suspicions.take("numeric text", (prefix, each))]:
-            warn_of_compared_texts(paths, await self._sample(prefix))
-
-    async def _explain_order(self, prefix: bytes, order_by: Sequence[str], matches: Sequence[Any] = ()) -> None:
-        """Warns of an order by numbers that are stored as text. `matches` without any spare it the requests."""
-        from .._core.hints import PROBE_TIMEOUT_S
-        from .._core.numeric_texts import SAMPLE_RECORDS, numeric_texts_at, unconverted_path, warn_of_text_order
-
-        for field in order_by:
-            if not self._suspicions.take("text order", (prefix, field)):
-                continue
-            with suppress(RingholdError):  # no query fails for a warning
-                if (path := unconverted_path(field)) is None:
-                    continue
-                # Records without the field are at one end.
-                values = [it.record.value for it in (*matches[:SAMPLE_RECORDS], *matches[-1:])]
-                if matches and not numeric_texts_at(path, values):
-                    continue
-                if not numeric_texts_at(path, values := values + await self._sample(prefix)):
-                    continue
-                listed = await self._run(self._core.bulk_read(ListDefinitionsRequest(), PROBE_TIMEOUT_S))
-                covering = [it.definition for it in listed.indexes if prefix.startswith(it.definition.prefix)]
-                if not any(it.startswith(f"{path}:number") for each in covering for it in each.fields):
-                    warn_of_text_order(path, values)  # an order reads a field as its index does
-
-    async def _sample(self, prefix: bytes) -> list[bytes]:
-        """The values of some records, for a warning."""
-        from .._core.hints import PROBE_TIMEOUT_S
-        from .._core.numeric_texts import SAMPLE_RECORDS
-
-        with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
-            page = await self.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
-            return [each.value for each in page or ()]
-        return []
-
-    async def _is_no_index(self, name: str, timeout_s: float) -> bool:
-        """False if that is not known: the query has succeeded, and must not fail for a warning."""
-        with suppress(RingholdError):
-            matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
-            if not await matches._next_page() and matches.next_page_token is None:
-                declared = await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), timeout_s))
-                return all(each.definition.name != name for each in declared.indexes)
-        return False
 
     @overload
     def scan(self, *, keys_only: Literal[False] = False, **scan: Unpack[ScanOptions]) -> AsyncResults[Record]: ...
@@ -1011,8 +870,8 @@ class AsyncClient:
 
         See `find` for the other options.
         """
-        self._connections.check_usable()
-        page_timeout_s = self._core.call_timeout_s(timeout)
+        self._sender.connections.check_usable()
+        page_timeout_s = self._sender.core.call_timeout_s(timeout)
         pages = Pages(
             query=wire.with_filter(wire.scan_request(prefix, wire.start_of(start, after), end, segment), filter),
             page_size=page_size,
@@ -1023,7 +882,7 @@ class AsyncClient:
             allow_partial=allow_partial,
         )
         pages.begin(page_token)
-        return AsyncResults(pages, lambda: self._page(pages, page_timeout_s))
+        return AsyncResults(pages, lambda: next_page(self._sender, pages, page_timeout_s))
 
     async def count(
         self,
@@ -1042,7 +901,7 @@ class AsyncClient:
         """
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
-        return sum([page.count async for page in self._all_pages(request, timeout)])
+        return sum([page.count async for page in all_pages(self._sender, request, timeout)])
 
     async def count_matches(
         self,
@@ -1061,11 +920,11 @@ class AsyncClient:
         selected = selector("value", value, prefix, start, end)
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
-        count: int = sum([page.count async for page in self._counted_entries(request, timeout)])
+        count: int = sum([page.count async for page in counted_entries(self._sender, request, timeout)])
         if where and not count:
-            await self._explain_no_matches(where)
+            await explain_no_matches(self, where)
         if not count and not hash_tag:
-            await self._explain_no_entries(name, value, start, end)
+            await explain_no_entries(self, name, value, start, end)
         return count
 
     async def count_by_value(
@@ -1078,21 +937,9 @@ class AsyncClient:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
-        if not (counts := await self._value_counts(self._counted_entries(request, options.get("timeout")))):
-            await self._explain_no_matches(options.get("where"))
+        if not (counts := await value_counts(counted_entries(self._sender, request, options.get("timeout")))):
+            await explain_no_matches(self, options.get("where"))
         return counts
-
-    @staticmethod
-    async def _value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:
-        sums: dict[tuple[bool, bytes], int] = {}
-        async for page in pages:
-            for each in page.value_counts:
-                found = each.HasField("value"), each.value
-                sums[found] = sums.get(found, 0) + each.count
-        return [
-            ValueCount(decode_index_value(encoded) if is_set else None, count)
-            for (is_set, encoded), count in sorted(sums.items())
-        ]
 
     async def explain_query(
         self,
@@ -1113,7 +960,7 @@ class AsyncClient:
         )
         request = pages.next_request()
         assert request is not None, "there is always a first page"
-        page = await self._run(self._core.bulk_read(request, options.get("timeout")))
+        page = await self._sender.bulk_read(request, options.get("timeout"))
         explained = page.explanation
         if not explained.route:  # the node runs an earlier release
             explained.route = (
@@ -1143,8 +990,10 @@ class AsyncClient:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        if not (count := await self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))):
-            await self._explain_no_matches(options.get("where"))
+        if not (
+            count := await delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
+        ):
+            await explain_no_matches(self, options.get("where"))
         return count
 
     async def patch_matches(
@@ -1161,33 +1010,18 @@ class AsyncClient:
         PartlyPatched is also raised at the end if some records could not be patched, unless you pass an `on_refused`
         callback to receive each key and error. See docs/guide/patches.md.
         """
-        return await self._patch_matches(filter, merge, options, b"")
+        from .match_patches import patch_matches
 
-    async def _patch_matches(
-        self, filter: Filter, merge: Fields | None, options: PatchMatchesOptions, key_prefix: bytes
-    ) -> int:
-        """Reports keys without `key_prefix`, which is that of a view."""
-        from .._core.match_patches import request_without_edits
-        from .match_patches import AsyncMatchPatches
-
-        request = request_without_edits(filter, options, key_prefix)
-        edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
-        Patch(b"", merge, **edits)._fill_edits(request.edits)
-        return await AsyncMatchPatches(client=self, request=request, options=options, key_prefix=key_prefix).run()
+        return await patch_matches(self, filter, merge, options, b"")
 
     async def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the size of each non-empty index by name. It counts every entry, so large indexes take longer."""
         sizes: dict[str, IndexSize] = {}
-        async for page in self._counted_entries(ListIndexesRequest(), timeout):
+        async for page in counted_entries(self._sender, ListIndexesRequest(), timeout):
             for index in page.indexes:
                 before = sizes.get(index.name, IndexSize(0, 0))
                 sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
         return dict(sorted(sizes.items()))
-
-    async def _names_with_entries(self) -> list[str]:
-        """Those of `index_sizes`, without its warning about the numbers."""
-        pages = self._all_pages(ListIndexesRequest(), None)
-        return sorted({index.name async for page in pages for index in page.indexes})
 
     async def delete_range(
         self,
@@ -1208,22 +1042,9 @@ class AsyncClient:
         The call is not atomic. It works in pages, and `timeout` applies to each page. Records created during the call
         may or may not be deleted. If it raises Incomplete, some records may remain, so call it again.
         """
-        timeout_s = self._core.call_timeout_s(timeout)
+        timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        return await self._delete_pages(request, timeout_s)
-
-    async def _delete_pages(self, request: Any, timeout_s: float) -> int:
-        count = 0
-        counts_entries = isinstance(request, DeleteMatchesRequest) and request.dry_run
-        try:
-            async for page in (self._counted_entries if counts_entries else self._all_pages)(request, timeout_s):
-                count += page.count
-        except TRANSIENT_ERRORS as error:
-            if getattr(request, "dry_run", False) or not request.page_token:
-                raise
-            message = f"at least {count} records were deleted, and others may be left ({error.reason})"
-            raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
-        return count
+        return await delete_pages(self._sender, request, timeout_s)
 
     async def create_index(
         self,
@@ -1253,15 +1074,15 @@ class AsyncClient:
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
         if needs_later_rules(sent := requested_definition(request)):
-            require_later_rules(await self._run(self._core.bulk_read(TopologyRequest(), timeout)))
-        response = await self._run(self._core.repeatable_change(request, timeout))
+            require_later_rules(await self._sender.bulk_read(TopologyRequest(), timeout))
+        response = await self._sender.run(self._sender.core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)
         while wait and index is not None and index.state in MAY_BE_BUILDING:
-            index = await self._index_after_pause(name, pauses, timeout)
+            index = await index_after_pause(self._sender, name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
-        self._suspicions.note_index(name, sent.fields)
+        self._sender.suspicions.note_index(name, sent.fields)
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
         return index
 
@@ -1286,7 +1107,7 @@ class AsyncClient:
         """
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
-        response = await self._run(self._core.repeatable_change(request, timeout))
+        response = await self._sender.run(self._sender.core.repeatable_change(request, timeout))
         begun = declared_index_of(response.index)
         if not wait:
             return begun
@@ -1294,42 +1115,32 @@ class AsyncClient:
         index: DeclaredIndex | None = begun
         pauses = iter(PAUSES_S)
         while running_successor(index, wanted.id):
-            index = await self._index_after_pause(name, pauses, timeout)
+            index = await index_after_pause(self._sender, name, pauses, timeout)
         return rebuilt_index(wanted, index)
 
     async def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
         """Cancels a running or failed rebuild and keeps the old index. Returns whether there was a rebuild."""
-        response = await self._run(self._core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout))
+        response = await self._sender.run(
+            self._sender.core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout)
+        )
         return bool(response.existed)
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index and returns whether it existed. With `wait`, waits until the name can be reused."""
         check_bool("wait", wait)
-        response = await self._run(self._core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout))
+        response = await self._sender.run(
+            self._sender.core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout)
+        )
         pauses = iter(PAUSES_S)
         while wait and response.existed:
-            index = await self._index_after_pause(name, pauses, timeout)
+            index = await index_after_pause(self._sender, name, pauses, timeout)
             if index is None or index.state is not DeclaredIndexState.DROPPING:
                 break
         return bool(response.existed)
 
     async def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes that the user may query or manage, or that cover keys the user may write."""
-        return list((await self._index_listing(timeout)).indexes.values())
-
-    async def _index_listing(self, timeout: Duration | None, name: str = "") -> IndexListing:
-        """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`.
-
-        With a `name`, other indexes may be left out.
-        """
-        request = ListDefinitionsRequest(name=name, reads_filters=True)
-        return listing_of(await self._run(self._core.bulk_read(request, timeout)))
-
-    async def _index_after_pause(
-        self, name: str, pauses: Iterator[float], timeout: Duration | None
-    ) -> DeclaredIndex | None:
-        await asyncio.sleep(next(pauses, PAUSE_S_MAX))
-        return (await self._index_listing(timeout, name)).indexes.get(name)
+        return list((await index_listing(self._sender, timeout)).indexes.values())
 
     async def watch(
         self,
@@ -1354,7 +1165,7 @@ class AsyncClient:
         * `with_present`: first reports every existing record as a SET, unless you pass a non-empty `token`.
         * `timeout`: raises an error if the cluster does not respond for this long.
         """
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         if not isinstance(token, bytes | None):
             raise wrong_type("token", "bytes", token)
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
@@ -1362,9 +1173,9 @@ class AsyncClient:
         watch = await AsyncWatch[bytes](
             request=request,
             token=token or b"",
-            connections=self._connections,
-            run_stream=lambda: self._run(self._core.watch_stream(self._connections.watches)),
-            timeout_s=self._core.call_timeout_s(timeout),
+            connections=self._sender.connections,
+            run_stream=lambda: self._sender.run(self._sender.core.watch_stream(self._sender.connections.watches)),
+            timeout_s=self._sender.core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
         )._started()
         if has_present:
@@ -1373,11 +1184,11 @@ class AsyncClient:
 
     async def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
         """Returns the authenticated user and its permissions."""
-        return authenticated_user_of(await self._run(self._core.bulk_read(WhoAmIRequest(), timeout)))
+        return authenticated_user_of(await self._sender.bulk_read(WhoAmIRequest(), timeout))
 
     def namespace(self, prefix: Text) -> AsyncView[bytes]:
         """Returns a view that adds `prefix` to the keys you pass, and removes it from the keys in results."""
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         return AsyncView(client=self, prefix=to_bytes("prefix", prefix), codec=CODECS["bytes"])
 
     @overload
@@ -1448,7 +1259,7 @@ class AsyncClient:
         """
         from .collection import AsyncCollection
 
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         return AsyncCollection(
             client=self,
             model=model,
@@ -1463,7 +1274,7 @@ class AsyncClient:
 
     def lock(self, name: Text, ttl: Duration = 10.0) -> AsyncLock:
         """Returns a lock stored under the key `name`, without acquiring it. A failed holder loses it after `ttl`."""
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         return AsyncLock(client=self, name=name, ttl=ttl)
 
     def election(self, name: Text, ttl: Duration = 10.0) -> AsyncElection:
@@ -1472,12 +1283,12 @@ class AsyncClient:
 
     def counter(self, name: Text) -> AsyncCounter:
         """Returns an atomic counter stored under the key `name`."""
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         return AsyncCounter(self, name)
 
     def rate_limiter(self, name: Text, limit: int, per: Duration) -> AsyncRateLimiter:
         """Returns a rate limiter stored under the key `name` that grants `limit` permits every `per`."""
-        self._connections.check_usable()
+        self._sender.connections.check_usable()
         return AsyncRateLimiter(client=self, name=name, limit=limit, per=per)
 
     def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], Awaitable[PresentPage]]:
@@ -1496,60 +1307,3 @@ class AsyncClient:
             return None if record is None else [record]
 
         return only_page
-
-    async def _page(self, pages: Pages, timeout_s: float) -> list[Any] | None:
-        call = self._core.page(pages, timeout_s)
-        if call is None:
-            return None
-        return await self._run(call)
-
-    async def _all_pages(self, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
-        call_of = self._core.count if getattr(request, "count_only", False) else self._core.bulk_read
-        while True:
-            page = await self._run(call_of(request, timeout))
-            yield page
-            if not page.next_page_token:
-                return
-            request.page_token = page.next_page_token
-
-    async def _counted_entries(self, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
-        """The pages of a count in an index."""
-        async for page in self._all_pages(request, timeout):
-            if page.next_page_token and not request.page_token:
-                self._warn_of_moving_records()
-            yield page
-
-    def _warn_of_moving_records(self) -> None:
-        """For a count of several pages."""
-        if 0 < self._core.routing.feature_level < WALKS_LEVEL:
-            from .._core.hints import MOVING_RECORDS, warn_program
-
-            warn_program(MOVING_RECORDS)
-
-    async def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
-        try:
-            return await self._run(call)
-        except RingholdError as error:
-            return error
-
-    async def _run(self, call: Call[Result]) -> Result:
-        if self._tracer is not None and self._tracer.needs_span(call):
-            with self._tracer.span_of(call) as traced:
-                return await self._run(traced)
-        connections = self._connections
-        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
-            return await run_in_flow(connections.traffic, call, self._run)
-        effect = connections.start(call)
-        while True:
-            if isinstance(effect, SendRequest):  # `match` takes three times as long
-                event = await connections.send(effect)
-            elif isinstance(effect, Finish):
-                return effect.result
-            elif isinstance(effect, Fail):
-                raise effect.error
-            elif isinstance(effect, SendAll):
-                event = AllEnded(await connections.send_all(effect.sends))
-            else:
-                await asyncio.sleep(effect.seconds)
-                event = SleepEnded()
-            effect = connections.handle(call, event)

@@ -32,9 +32,11 @@ from .._models.model_shards import CollectionKeys, ShardedKeys
 from .._models.model_times import ZonedField, ordering_times
 from .._models.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
+from .paging import index_listing
 from .probes import warn_of_missing_unique, warn_of_other_keys
 from .queries import Send
 from .run import Result
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -62,6 +64,7 @@ class AsyncCollectionIndexes:
 
     def __init__(self, *, client: "AsyncClient", keys: CollectionKeys, index_prefix: str) -> None:
         self._client = client
+        self._sender = sender_of(client)
         self._keys = keys
         self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
         self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
@@ -77,7 +80,7 @@ class AsyncCollectionIndexes:
         """See `AsyncCollection.ensure_indexes`."""
         if check_bool("check_records", check_records):
             await self._check_keys(timeout)
-        listing = await self._client._index_listing(timeout)
+        listing = await index_listing(self._sender, timeout)
         existing = listing.indexes
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
@@ -116,7 +119,7 @@ class AsyncCollectionIndexes:
             )
         except ChangeRefused:
             # A process with another version of the model may have been first.
-            if found is not None or name not in (listing := await self._client._index_listing(timeout)).indexes:
+            if found is not None or name not in (listing := await index_listing(self._sender, timeout)).indexes:
                 raise
         except Conflict as error:
             if error.reason == Reason.INDEX_NOT_READY:
@@ -131,7 +134,7 @@ class AsyncCollectionIndexes:
         """See `AsyncCollection.rebuild_indexes`."""
         check_bool("wait", wait)
         await self._check_keys(timeout)
-        existing = (await self._client._index_listing(timeout)).indexes
+        existing = (await index_listing(self._sender, timeout)).indexes
         outdated = []
         for index in self._indexes.values():
             found = existing.get(index.definition.name)
@@ -157,7 +160,7 @@ class AsyncCollectionIndexes:
     async def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
         """For the records with these keys, which may be those of a shard."""
         try:
-            existing = (await self._client._index_listing(timeout)).indexes
+            existing = (await index_listing(self._sender, timeout)).indexes
         except Unsupported:  # below feature level 2
             if self._indexes:
                 raise
@@ -175,17 +178,17 @@ class AsyncCollectionIndexes:
 
     async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """The same selection, for all indexes that the cluster has now."""
-        recent = self._client._recent_indexes
-        recent.indexes = tuple((await self._client._index_listing(timeout)).indexes.values())
+        recent = self._sender.recent_indexes
+        recent.indexes = tuple((await index_listing(self._sender, timeout)).indexes.values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
         return selection.served_by(self._undeclared_among(recent.indexes))
 
     async def _with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        recent = self._client._recent_indexes
+        recent = self._sender.recent_indexes
         if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
                 recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-            timeout_s = min(LISTING_TIMEOUT_S, self._client._core.call_timeout_s(timeout))
+            timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return await self.with_present(selection, timeout_s)
         return selection.served_by(self._undeclared_among(recent.indexes))
@@ -197,7 +200,7 @@ class AsyncCollectionIndexes:
         found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
         if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
             await self._with_recent(selection, timeout)
-            for index in self._undeclared_among(self._client._recent_indexes.indexes):
+            for index in self._undeclared_among(self._sender.recent_indexes.indexes):
                 zones = [IndexField.parse(each).zone for each in index.fields]
                 pairs = zip(indexed_fields(model, index), zones, strict=True)
                 found += [(field, zone) for field, zone in pairs if field and zone and has_gaps(zone)]
@@ -211,7 +214,7 @@ class AsyncCollectionIndexes:
         await self._with_recent(selection, timeout)
         texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
         return any(
-            not texts.isdisjoint(it.fields) for it in self._undeclared_among(self._client._recent_indexes.indexes)
+            not texts.isdisjoint(it.fields) for it in self._undeclared_among(self._sender.recent_indexes.indexes)
         )
 
     async def planned(
@@ -298,7 +301,7 @@ class AsyncCollectionIndexes:
         """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
         if indexes <= self._known_to_exist:
             return
-        listing = await self._client._index_listing(timeout)
+        listing = await index_listing(self._sender, timeout)
         for index in indexes:
             if (name := index.definition.name) not in listing.indexes:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
@@ -308,7 +311,7 @@ class AsyncCollectionIndexes:
 
     async def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:
         """Another program may have rebuilt an index since it was checked."""
-        existing = (await self._client._index_listing(timeout)).indexes
+        existing = (await index_listing(self._sender, timeout)).indexes
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):
                 index.check_for_deleting(found)

@@ -21,6 +21,7 @@ from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
@@ -98,7 +99,7 @@ async def walked(
     """
     request.walk = True
     request.page_token = b""
-    while (page := await client._run(client._core.bulk_read(request, timeout))).HasField("walked"):
+    while (page := await sender_of(client).bulk_read(request, timeout)).HasField("walked"):
         keys = page.walked.keys
         for start in range(0, len(keys), RECORDS_PER_READ_MAX):
             some = keys[start : start + RECORDS_PER_READ_MAX]
@@ -159,7 +160,7 @@ async def aggregate_in_nodes(
     if doubts:
         if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
-        routing = client._core.routing
+        routing = sender_of(client).core.routing
         if routing.feature_level < VALUES_LEVEL and await count(doubtful):
             return None
         if routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
@@ -226,7 +227,7 @@ async def _walked_page(
 ) -> GetByIndexResponse | None:
     """None below feature level 4, where a user who may not read all keys is refused."""
     try:
-        response: GetByIndexResponse = await client._run(client._core.bulk_read(request, timeout))
+        response: GetByIndexResponse = await sender_of(client).bulk_read(request, timeout)
     except (AccessDenied, Unsupported):
         if request.page_token:
             raise

@@ -6,17 +6,18 @@ See docs/internals/query-execution.md.
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ..._internal.wire.status import from_operation_error
 from ...errors import AccessDenied, ConditionNotMet, InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1.queries_pb2 import LeftRecord, PatchMatchesRequest, PatchMatchesResponse
-from .._core.match_patches import PatchRun
+from .._core.match_patches import PatchRun, request_without_edits
 from .._models.models import ModelMismatch
-from ..operations import PatchMatchesOptions, Set
+from ..operations import EDIT_NAMES, Fields, Filter, Patch, PatchMatchesOptions, Set
 from ..results import Record, RequestOutcome
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -49,9 +50,10 @@ class AsyncMatchPatches:
         by_model: Callable[[Record], bytes | None] | None = None,
     ) -> None:
         self._client = client
+        self._sender = sender_of(client)
         self._request = request
         self._options = options
-        self._timeout: Duration = client._core.call_timeout_s(options.get("timeout"))
+        self._timeout: Duration = self._sender.core.call_timeout_s(options.get("timeout"))
         self._run = PatchRun(options, key_prefix)
         self._by_model = by_model
 
@@ -60,7 +62,7 @@ class AsyncMatchPatches:
         has_answer = False
         while True:
             try:
-                page = await self._client._run(self._client._core.bulk_read(request, self._timeout))
+                page = await self._sender.bulk_read(request, self._timeout)
                 has_answer = True
                 patched, refusals = await self._finish(page)
             except RingholdError as error:
@@ -173,3 +175,13 @@ class AsyncMatchPatches:
 
 def write_id(page_id: bytes, key: bytes, round_: int) -> bytes:
     return blake2b(b"%b%d/%b" % (page_id, round_, key), digest_size=REQUEST_ID_BYTES).digest()
+
+
+async def patch_matches(
+    client: "AsyncClient", filter: Filter, merge: Fields | None, options: PatchMatchesOptions, key_prefix: bytes
+) -> int:
+    """Reports keys without `key_prefix`, which is that of a view."""
+    request = request_without_edits(filter, options, key_prefix)
+    edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+    Patch(b"", merge, **edits)._fill_edits(request.edits)
+    return await AsyncMatchPatches(client=client, request=request, options=options, key_prefix=key_prefix).run()

@@ -10,6 +10,8 @@ from .._core.outside_calls import running
 from .._models.model_indexes import ModelIndex
 from .._models.model_shards import CollectionKeys
 from .._models.models import ModelMismatch
+from .paging import index_listing
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -20,10 +22,10 @@ SAMPLE_KEYS = 50
 
 async def warn_of_missing_unique(client: "AsyncClient", model: type, wanted: Iterable[ModelIndex]) -> None:
     """Before a write through a model that has these unique indexes."""
-    if not (new := [each for each in wanted if client._suspicions.take("unique index", each.definition)]):
+    if not (new := [each for each in wanted if sender_of(client).suspicions.take("unique index", each.definition)]):
         return
     try:
-        existing = (await client._index_listing(PROBE_TIMEOUT_S)).indexes
+        existing = (await index_listing(sender_of(client), PROBE_TIMEOUT_S)).indexes
     except RingholdError:  # the write may need fewer partitions and rights than the list
         return
     for index in new:
@@ -49,7 +51,7 @@ async def warn_of_other_keys(client: "AsyncClient", keys: CollectionKeys) -> Non
     Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
     """
     kind = keys.key_type.kind
-    if kind in (bytes, str) or not client._suspicions.take("key type", (keys.indexed_prefix, kind)):
+    if kind in (bytes, str) or not sender_of(client).suspicions.take("key type", (keys.indexed_prefix, kind)):
         return
     key = b""
     try:

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from copy import copy
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from ..._internal.arguments import Duration, check_int
 from ..._internal.documents.json_forms import token_text
@@ -18,9 +18,7 @@ from ..operations import Set
 from ..results import Record
 from .iterators import Item
 from .queries import Send
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
+from .sender import AsyncSender
 
 Convert: TypeAlias = Callable[[Record], Any]
 
@@ -51,7 +49,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
     def __init__(
         self,
         *,
-        client: "AsyncClient",
+        sender: AsyncSender,
         selection: ShardSelection,
         limit: int | None,
         reads: ReadSet,
@@ -60,7 +58,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         if limit is not None and check_int("limit", limit) < 0:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must not be negative")
         self._tag = tag_of_shard(selection.request.criteria)
-        self._client = client
+        self._sender = sender
         self._selection = selection
         self._limit = limit
         self._reads = reads
@@ -135,14 +133,14 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         return page
 
     async def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:
-        return accept(await self._client._run(self._client._core.guarded_query(request, self._timeout)))
+        return accept(await self._sender.run(self._sender.core.guarded_query(request, self._timeout)))
 
 
-async def records_and_token(client: "AsyncClient", query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
+async def records_and_token(sender: AsyncSender, query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
     """For the command line, whose user gives the read token to a transaction."""
     request = copy(query)
     request.limit = limit_to_send(limit)
-    page = await client._run(client._core.guarded_query(request, None))
+    page = await sender.run(sender.core.guarded_query(request, None))
     return [found_record(each, False, None) for each in page.records], token_text(page.read_token)
 
 

@@ -53,7 +53,10 @@ from ..operations import (
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import AsyncMatches, AsyncResults
+from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import AsyncQuery
+from .query_warnings import explain_no_entries, explain_no_matches
+from .sender import sender_of
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -254,11 +257,11 @@ class AsyncView(Generic[Decoded]):
 
     async def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes whose prefixes are within the view."""
-        indexes = (await self.client._index_listing(timeout)).indexes.values()
+        indexes = (await index_listing(sender_of(self.client), timeout)).indexes.values()
         return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
 
     async def _has_index(self, name: str, timeout: Duration | None) -> bool:
-        found = (await self.client._index_listing(timeout)).indexes.get(name)
+        found = (await index_listing(sender_of(self.client), timeout)).indexes.get(name)
         return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -481,7 +484,7 @@ class AsyncView(Generic[Decoded]):
         request = wire.options_request(name, value, options)
         request.count_by_value = True
         if (first := await self._first_count(request, options)) is not None:
-            if not (counted := await self.client._value_counts(self._counted_pages(first, request, options))):
+            if not (counted := await value_counts(self._counted_pages(first, request, options))):
                 await self._explain_none(name, value, options)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
@@ -499,7 +502,7 @@ class AsyncView(Generic[Decoded]):
         """The first page of the nodes' count. None below feature level 4. If another refusal holds, `find` gets it."""
         request.counted_prefix = self.prefix
         try:
-            page = await self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            page = await sender_of(self.client).bulk_read(request, options.get("timeout"))
         except (AccessDenied, InvalidRequest, Unsupported):
             return None
         return page if page.is_within_prefix else None
@@ -508,7 +511,7 @@ class AsyncView(Generic[Decoded]):
         yield page
         while page.next_page_token:
             request.page_token = page.next_page_token
-            page = await self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            page = await sender_of(self.client).bulk_read(request, options.get("timeout"))
             yield page
 
     async def _counted_matches(
@@ -518,7 +521,7 @@ class AsyncView(Generic[Decoded]):
         matches = self.client.find(name, value, with_records=False, **options)
         page = await matches._next_page()
         if matches.next_page_token and not (page and value in (page[0].index_value, page[0].decoded_index_value)):
-            self.client._warn_of_moving_records()
+            warn_of_moving_records(sender_of(self.client))
         while page is not None:
             for match in page:
                 if match.key.startswith(self.prefix):
@@ -526,15 +529,17 @@ class AsyncView(Generic[Decoded]):
             page = await matches._next_page()
 
     async def _explain_none(self, name: str, value: object, options: MatchOptions) -> None:
-        await self.client._explain_no_matches(options.get("where"))
+        await explain_no_matches(self.client, options.get("where"))
         if not options.get("hash_tag"):
-            await self.client._explain_no_entries(name, value, options.get("start"), options.get("end"))
+            await explain_no_entries(self.client, name, value, options.get("start"), options.get("end"))
 
     async def patch_matches(
         self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]
     ) -> int:
         """Patches the records of the view that match `filter`, like `AsyncClient.patch_matches`."""
-        return await self.client._patch_matches(filter, merge, options, self.key(b""))
+        from .match_patches import patch_matches
+
+        return await patch_matches(self.client, filter, merge, options, self.key(b""))
 
     async def delete_matches(
         self,

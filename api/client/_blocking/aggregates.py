@@ -2,7 +2,6 @@
 """Fetches all pages of an aggregate, and merges them."""
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING
 
 from ..._internal.aggregates.accumulation import Accumulation
 from ..._internal.aggregates.merging import GROUPS_MAX
@@ -13,18 +12,17 @@ from ..._internal.slicing import finished
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 from ..results import Record
-
-if TYPE_CHECKING:
-    from .client import Client
+from .paging import all_pages
+from .sender import Sender
 
 
 def fetch_aggregate(
-    client: "Client", criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
+    sender: Sender, criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
 ) -> Aggregate:
     """A page is merged only when it has arrived, and its retry has the same token, so no part counts twice."""
     report = new_report(named, groups_max)
     request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
-    for page in client._all_pages(request, timeout):
+    for page in all_pages(sender, request, timeout):
         finished(report.merged.add(page.parts))
         report.examined += page.examined
     return finished(report.aggregate())

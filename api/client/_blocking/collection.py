@@ -130,6 +130,7 @@ from .migrations import PageMigration
 from .probes import warn_of_other_keys
 from .queries import Query
 from .run import Result, read_and_write
+from .sender import sender_of
 from .transaction_queries import ShardSelection
 from .watch import Watch
 
@@ -572,7 +573,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         timeout: Duration | None,
     ) -> int | None:
         """Returns the new version, or None if nothing has changed and the record must be loaded."""
-        may_have_forms = not 0 < self.client._core.routing.feature_level < VALUES_LEVEL
+        may_have_forms = not 0 < sender_of(self.client).core.routing.feature_level < VALUES_LEVEL
         try:
             if keep_ttl and (parts := patch.for_cluster()) is not None and not (may_have_forms and patch.forms()):
                 merge, sums = parts
@@ -581,7 +582,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
                 return None
             fill_new_ttl(edits, ttl_s, keep_ttl)
             prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
-            return cast("int", self.client._run(self.client._core.patch(prepared, timeout, return_record=False)))
+            sender = sender_of(self.client)
+            return cast("int", sender.run(sender.core.patch(prepared, timeout, return_record=False)))
         except RingholdError as error:
             # The model may have a default for a missing field, and a cluster of a lower level has no edits.
             needed_level = error.details.get("needed_level")
@@ -955,7 +957,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
             criteria = criteria_of(wanted.sent, selection.prefix, allow_scan=allow_scan)
-            fetch = partial(fetch_aggregate, self.client, criteria, groups_max=groups_max, timeout=timeout)
+            fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = aggregate_in_nodes(self.client, wanted, asked, fetch, count)
             if result is None or has_equal_groups(result):
                 records = self._walked(chosen, options, partial(self._each_once, chosen, options))
@@ -1120,7 +1122,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._indexes.named(other): wanted for other, wanted in where.items()}
         for other in conditions:  # `check_existence` raises an error where the client would warn
-            self.client._suspicions.take("condition", other.definition.name)
+            sender_of(self.client).suspicions.take("condition", other.definition.name)
         own = value if isinstance(value, NoDefault) else index.selection(value)
         others = {other: other.selection(wanted) for other, wanted in conditions.items()}
         query = {

@@ -16,6 +16,7 @@ from .._transport.channels import now_s
 from ..results import Record
 from .collection_matches import check_readings
 from .query_actions import timeout_in
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
@@ -75,19 +76,19 @@ class ModelActions:
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
         ttl_s = None if options.get("ttl") is None else to_ttl_ms(options["ttl"]) / 1_000
-        timeout_s = collection.client._core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
+        timeout_s = sender_of(collection.client).core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
         reading = {**self._options, "limit": None, "consistency": "linearizable", "timeout": timeout_s}
         deadline = now_s() + timeout_s
         collection._before_write()
         self._check_readings(reading)
         store = partial(collection._store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
-        ticket = collection.client._core.ticket()
+        ticket = sender_of(collection.client).core.ticket()
         try:
             written = self._store_first(store, ticket, reading, deadline)
         finally:
             if ticket.addresses:
                 with suppress(ValueError, RuntimeError):  # of a closed client; it would hide the write
-                    collection.client._run(ticket.end())
+                    sender_of(collection.client).run(ticket.end())
         return None if written is None else cast("Record[Any, Any]", collection.decoded(written))
 
     def _store_first(
@@ -98,7 +99,8 @@ class ModelActions:
         pauses = conflict_pauses()
         while True:
             if ticket.has_rivals([key]) and not ticket.addresses:
-                has_waited = self._collection.client._run(ticket.take_last(key, (now_s() + deadline) / 2))
+                sender = sender_of(self._collection.client)
+                has_waited = sender.run(ticket.take_last(key, (now_s() + deadline) / 2))
                 ticket.note_rivals(key, are_there=has_waited)
             if (found := self._first_stored(reading, deadline)) is None:
                 return None

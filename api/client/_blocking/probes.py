@@ -11,6 +11,8 @@ from .._core.outside_calls import running
 from .._models.model_indexes import ModelIndex
 from .._models.model_shards import CollectionKeys
 from .._models.models import ModelMismatch
+from .paging import index_listing
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from .client import Client
@@ -21,10 +23,10 @@ SAMPLE_KEYS = 50
 
 def warn_of_missing_unique(client: "Client", model: type, wanted: Iterable[ModelIndex]) -> None:
     """Before a write through a model that has these unique indexes."""
-    if not (new := [each for each in wanted if client._suspicions.take("unique index", each.definition)]):
+    if not (new := [each for each in wanted if sender_of(client).suspicions.take("unique index", each.definition)]):
         return
     try:
-        existing = (client._index_listing(PROBE_TIMEOUT_S)).indexes
+        existing = (index_listing(sender_of(client), PROBE_TIMEOUT_S)).indexes
     except RingholdError:  # the write may need fewer partitions and rights than the list
         return
     for index in new:
@@ -50,7 +52,7 @@ def warn_of_other_keys(client: "Client", keys: CollectionKeys) -> None:
     Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
     """
     kind = keys.key_type.kind
-    if kind in (bytes, str) or not client._suspicions.take("key type", (keys.indexed_prefix, kind)):
+    if kind in (bytes, str) or not sender_of(client).suspicions.take("key type", (keys.indexed_prefix, kind)):
         return
     key = b""
     try:

@@ -7,6 +7,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
+from .paging import delete_pages
+from .query_warnings import explain_order
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
@@ -42,6 +45,7 @@ class StoredActions:
 
     def __init__(self, *, client: "Client", criteria: Criteria, timeout_s: float) -> None:
         self._client = client
+        self._sender = sender_of(client)
         self._criteria = criteria
         self._timeout_s = timeout_s
 
@@ -55,21 +59,23 @@ class StoredActions:
         return bool(self._criteria.filter)
 
     def delete(self) -> int:
-        return self._client._delete_pages(DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
+        return delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
+        from .match_patches import patch_matches
+
         given = self._with_selection(options)
         given["prefix"] = self._criteria.prefix.removeprefix(self._key_prefix)
-        return self._client._patch_matches(self._criteria.filter, changes, given, self._key_prefix)
+        return patch_matches(self._client, self._criteria.filter, changes, given, self._key_prefix)
 
     def patch_first(self, order_by: Sequence[str], changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by)
         edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
         Patch(b"", changes, **edits)._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
-        call = self._client._core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        self._client._explain_order(self._criteria.prefix, order_by)  # after the write, a warning could hide it
-        record = self._client._run(call)
+        call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
+        explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
+        record = self._sender.run(call)
         if record is None or self._decoded is None:
             return record
         try:

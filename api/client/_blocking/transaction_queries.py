@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from copy import copy
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from ..._internal.arguments import Duration, check_int
 from ..._internal.documents.json_forms import token_text
@@ -19,9 +19,7 @@ from ..operations import Set
 from ..results import Record
 from .iterators import Item
 from .queries import Send
-
-if TYPE_CHECKING:
-    from .client import Client
+from .sender import Sender
 
 Convert: TypeAlias = Callable[[Record], Any]
 
@@ -52,7 +50,7 @@ class TransactionQuery(Iterator[Item]):
     def __init__(
         self,
         *,
-        client: "Client",
+        sender: Sender,
         selection: ShardSelection,
         limit: int | None,
         reads: ReadSet,
@@ -61,7 +59,7 @@ class TransactionQuery(Iterator[Item]):
         if limit is not None and check_int("limit", limit) < 0:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must not be negative")
         self._tag = tag_of_shard(selection.request.criteria)
-        self._client = client
+        self._sender = sender
         self._selection = selection
         self._limit = limit
         self._reads = reads
@@ -136,14 +134,14 @@ class TransactionQuery(Iterator[Item]):
         return page
 
     def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:
-        return accept(self._client._run(self._client._core.guarded_query(request, self._timeout)))
+        return accept(self._sender.run(self._sender.core.guarded_query(request, self._timeout)))
 
 
-def records_and_token(client: "Client", query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
+def records_and_token(sender: Sender, query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
     """For the command line, whose user gives the read token to a transaction."""
     request = copy(query)
     request.limit = limit_to_send(limit)
-    page = client._run(client._core.guarded_query(request, None))
+    page = sender.run(sender.core.guarded_query(request, None))
     return [found_record(each, False, None) for each in page.records], token_text(page.read_token)
 
 

@@ -43,6 +43,7 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Key, Record
+from .sender import sender_of
 from .transaction_queries import ShardSelection, TransactionQuery
 
 if TYPE_CHECKING:
@@ -147,7 +148,11 @@ class TransactionScope(Generic[Decoded, Key]):
         """
         selection = self._space._in_shard(filter, order_by, prefix, hash_tag, self._timeout)
         return TransactionQuery(
-            client=self._space.client, selection=selection, limit=limit, reads=self._reads, timeout=self._timeout
+            sender=sender_of(self._space.client),
+            selection=selection,
+            limit=limit,
+            reads=self._reads,
+            timeout=self._timeout,
         )
 
     @overload
@@ -267,11 +272,11 @@ def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
-    turn = client._transaction_turns.new(deadline, timeout_s)
+    turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}), now_s()
-            run = FunctionRun(reads, client._core.routing, outer=current_run())
+            run = FunctionRun(reads, sender_of(client).core.routing, outer=current_run())
             has_waited = False
             try:
                 with closing(reads), running(run):

@@ -54,7 +54,10 @@ from ..operations import (
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import Matches, Results
+from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import Query
+from .query_warnings import explain_no_entries, explain_no_matches
+from .sender import sender_of
 from .watch import Watch
 
 if TYPE_CHECKING:
@@ -255,11 +258,11 @@ class View(Generic[Decoded]):
 
     def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes whose prefixes are within the view."""
-        indexes = (self.client._index_listing(timeout)).indexes.values()
+        indexes = (index_listing(sender_of(self.client), timeout)).indexes.values()
         return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
 
     def _has_index(self, name: str, timeout: Duration | None) -> bool:
-        found = (self.client._index_listing(timeout)).indexes.get(name)
+        found = (index_listing(sender_of(self.client), timeout)).indexes.get(name)
         return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -480,7 +483,7 @@ class View(Generic[Decoded]):
         request = wire.options_request(name, value, options)
         request.count_by_value = True
         if (first := self._first_count(request, options)) is not None:
-            if not (counted := self.client._value_counts(self._counted_pages(first, request, options))):
+            if not (counted := value_counts(self._counted_pages(first, request, options))):
                 self._explain_none(name, value, options)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
@@ -498,7 +501,7 @@ class View(Generic[Decoded]):
         """The first page of the nodes' count. None below feature level 4. If another refusal holds, `find` gets it."""
         request.counted_prefix = self.prefix
         try:
-            page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            page = sender_of(self.client).bulk_read(request, options.get("timeout"))
         except (AccessDenied, InvalidRequest, Unsupported):
             return None
         return page if page.is_within_prefix else None
@@ -507,7 +510,7 @@ class View(Generic[Decoded]):
         yield page
         while page.next_page_token:
             request.page_token = page.next_page_token
-            page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            page = sender_of(self.client).bulk_read(request, options.get("timeout"))
             yield page
 
     def _counted_matches(
@@ -517,7 +520,7 @@ class View(Generic[Decoded]):
         matches = self.client.find(name, value, with_records=False, **options)
         page = matches._next_page()
         if matches.next_page_token and not (page and value in (page[0].index_value, page[0].decoded_index_value)):
-            self.client._warn_of_moving_records()
+            warn_of_moving_records(sender_of(self.client))
         while page is not None:
             for match in page:
                 if match.key.startswith(self.prefix):
@@ -525,13 +528,15 @@ class View(Generic[Decoded]):
             page = matches._next_page()
 
     def _explain_none(self, name: str, value: object, options: MatchOptions) -> None:
-        self.client._explain_no_matches(options.get("where"))
+        explain_no_matches(self.client, options.get("where"))
         if not options.get("hash_tag"):
-            self.client._explain_no_entries(name, value, options.get("start"), options.get("end"))
+            explain_no_entries(self.client, name, value, options.get("start"), options.get("end"))
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
         """Patches the records of the view that match `filter`, like `Client.patch_matches`."""
-        return self.client._patch_matches(filter, merge, options, self.key(b""))
+        from .match_patches import patch_matches
+
+        return patch_matches(self.client, filter, merge, options, self.key(b""))
 
     def delete_matches(
         self,

@@ -33,7 +33,7 @@ async def set_concurrently(config: ClientConfig) -> None:
 
     async with AsyncClient(endpoint, config=config) as client:
         give_up_at = time.monotonic() + 60
-        while config.direct and not any(each._direct._links for each in client._connections._by_loop.values()):
+        while config.direct and not any(each._direct._links for each in client._sender.connections._by_loop.values()):
             assert time.monotonic() < give_up_at, f"no direct connection: {await client.admin.explain(key)}"
             await client.get(key)
         await asyncio.gather(*(set_one() for _ in range(3)))

@@ -16,7 +16,7 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
 from ringhold.api._internal.wire import frames
-from ringhold.api.client._core.routing import KnownNode
+from ringhold.api.client._sender.core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.tls import make_context
 from ringhold.api.limits import MIB, Limits
@@ -239,14 +239,16 @@ async def test_one_thread_has_several_requests_in_flight(node: Node, monkeypatch
     with Client(node.address, timeout=120, config=PATIENT) as client:
 
         def values() -> list[bytes]:
-            calls = [client._core.get(key, None) for key in ("k", "large", "k")]
-            return [record.value[:7] for record in client._connections.run_all(calls, client._run)]
+            calls = [client._sender.core.get(key, None) for key in ("k", "large", "k")]
+            return [record.value[:7] for record in client._sender.connections.run_all(calls, client._sender.run)]
 
         async def are_all_direct() -> bool:
             return await asyncio.to_thread(values) == [b"direct", b"directd", b"direct"]
 
         async def has_three_connections() -> bool:  # with fewer, threads may take turns on one
-            return await are_all_direct() and len(client._connections._direct._by_address[node.address].idle) >= 3
+            return (
+                await are_all_direct() and len(client._sender.connections._direct._by_address[node.address].idle) >= 3
+            )
 
         await poll_until(has_three_connections)
         monkeypatch.delattr("ringhold.api.client._blocking.connections.in_thread")

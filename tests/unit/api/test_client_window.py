@@ -21,10 +21,10 @@ from ringhold import Client, RingholdError, Set, Touch
 from ringhold.api.client._async.flow import run_in_flow
 from ringhold.api.client._blocking import connections
 from ringhold.api.client._blocking import flow as blocking
-from ringhold.api.client._core import calls, retry_budget, window
-from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.window import Traffic
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client._sender.core import calls, retry_budget, window
+from ringhold.api.client._sender.core.pages import Pages
+from ringhold.api.client._sender.core.window import Traffic
+from ringhold.api.client._sender.core.wire import query_request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 CAPACITY = 100
@@ -344,7 +344,7 @@ def test_threads_wait_for_their_places(write):
 def test_a_forked_process_has_windows_of_its_own():
     """The calls of its parent's threads would never leave them."""
     with Client("localhost:1") as client:
-        connections = client._connections
+        connections = client._sender.connections
         connections.traffic.window("writes", "").try_begin(window.Place(1), 0)
         connections._pid = parent = os.getppid()
         connections._locks_by_pid[parent] = threading.RLock()

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ringhold.api.client._blocking import client, connections
+from ringhold.api.client._blocking import client, connections, paging, sender
 from ringhold.api.client._core.calls import SendRequest
 
 
@@ -22,6 +22,7 @@ def _virtual_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
         send.timeout_s = 60.0
 
     monkeypatch.setattr(SendRequest, "__init__", with_long_timeout)
-    monkeypatch.setattr(client, "time", SimpleNamespace(sleep=times.append))
+    for module in (paging, sender):
+        monkeypatch.setattr(module, "time", SimpleNamespace(sleep=times.append))
     for module in (client, connections):
         monkeypatch.setattr(module, "now_s", lambda: sum(times))

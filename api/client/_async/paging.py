@@ -1,0 +1,116 @@
+"""Fetches the pages of scans, counts, bulk deletes and index listings."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+from ....ring.feature_levels import WALKS_LEVEL
+from ..._internal.arguments import (
+    Duration,
+)
+from ..._internal.indexes.index_values import decode_index_value
+from ...errors import (
+    TRANSIENT_ERRORS,
+    Incomplete,
+    Reason,
+)
+from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
+from ...proto.ringhold.v1.kv_pb2 import (
+    DeleteMatchesRequest,
+    ListIndexesRequest,
+)
+from .._core.declared_indexes import (
+    DeclaredIndex,
+    IndexListing,
+    listing_of,
+)
+from .._core.pages import Pages
+from ..results import (
+    ValueCount,
+)
+from .sender import AsyncSender
+
+PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
+PAUSE_S_MAX = 1.0
+"""The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
+
+
+async def next_page(sender: AsyncSender, pages: Pages, timeout_s: float) -> list[Any] | None:
+    call = sender.core.page(pages, timeout_s)
+    if call is None:
+        return None
+    return await sender.run(call)
+
+
+async def all_pages(sender: AsyncSender, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
+    call_of = sender.core.count if getattr(request, "count_only", False) else sender.core.bulk_read
+    while True:
+        page = await sender.run(call_of(request, timeout))
+        yield page
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
+    """The pages of a count in an index."""
+    async for page in all_pages(sender, request, timeout):
+        if page.next_page_token and not request.page_token:
+            warn_of_moving_records(sender)
+        yield page
+
+
+def warn_of_moving_records(sender: AsyncSender) -> None:
+    """For a count of several pages."""
+    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
+        from .._core.hints import MOVING_RECORDS, warn_program
+
+        warn_program(MOVING_RECORDS)
+
+
+async def value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:
+    sums: dict[tuple[bool, bytes], int] = {}
+    async for page in pages:
+        for each in page.value_counts:
+            found = each.HasField("value"), each.value
+            sums[found] = sums.get(found, 0) + each.count
+    return [
+        ValueCount(decode_index_value(encoded) if is_set else None, count)
+        for (is_set, encoded), count in sorted(sums.items())
+    ]
+
+
+async def delete_pages(sender: AsyncSender, request: Any, timeout_s: float) -> int:
+    count = 0
+    counts_entries = isinstance(request, DeleteMatchesRequest) and request.dry_run
+    try:
+        async for page in (counted_entries if counts_entries else all_pages)(sender, request, timeout_s):
+            count += page.count
+    except TRANSIENT_ERRORS as error:
+        if getattr(request, "dry_run", False) or not request.page_token:
+            raise
+        message = f"at least {count} records were deleted, and others may be left ({error.reason})"
+        raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
+    return count
+
+
+async def names_with_entries(sender: AsyncSender) -> list[str]:
+    """Those of `index_sizes`, without its warning about the numbers."""
+    pages = all_pages(sender, ListIndexesRequest(), None)
+    return sorted({index.name async for page in pages for index in page.indexes})
+
+
+async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
+    """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`.
+
+    With a `name`, other indexes may be left out.
+    """
+    request = ListDefinitionsRequest(name=name, reads_filters=True)
+    return listing_of(await sender.bulk_read(request, timeout))
+
+
+async def index_after_pause(
+    sender: AsyncSender, name: str, pauses: Iterator[float], timeout: Duration | None
+) -> DeclaredIndex | None:
+    await asyncio.sleep(next(pauses, PAUSE_S_MAX))
+    return (await index_listing(sender, timeout, name)).indexes.get(name)

@@ -1,0 +1,156 @@
+# Written by `make client` from _async/query_warnings.py: change that module instead.
+"""The warnings of a client that need an extra request. No call fails because that request does."""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from ..._internal.arguments import (
+    Text,
+)
+from ...errors import (
+    RingholdError,
+)
+from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
+from ..operations import (
+    Where,
+)
+from .sender import sender_of
+
+if TYPE_CHECKING:
+    from .client import Client
+
+
+def warn_of_dotted_names(client: "Client", key: Text, merge: dict[str, Any]) -> None:
+    """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
+    from .._core import hints
+
+    if not (
+        paths := [each for each in hints.dotted_names(merge) if sender_of(client).suspicions.take("dotted name", each)]
+    ):
+        return
+    document = None
+    with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
+        document = json.loads((client.get(key, timeout=hints.PROBE_TIMEOUT_S)).value)
+    for path in paths:
+        if hints.hides_nested_field(document, path):
+            parent, _, rest = path[-1].partition(".")
+            hints.warn_program(
+                f"the patch treats {path[-1]!r} as a literal name, and does not change the object {parent!r}. "
+                f"To change a nested field, write {{{parent!r}: {{{rest!r}: …}}}}"
+            )
+
+
+def explain_no_matches(client: "Client", where: Where | None) -> None:
+    """Warns of a condition on a name that is no index. To the cluster, that is an index without entries."""
+    from .._core.hints import PROBE_TIMEOUT_S, warn_program
+
+    for name in where or ():
+        if sender_of(client).suspicions.take("condition", name) and is_no_index(client, name, PROBE_TIMEOUT_S):
+            warn_program(
+                f"the query finds nothing, because {name!r} in its conditions is not a declared index and has no "
+                "entries. A condition names an index, not a field: declare an index on the field"
+            )
+
+
+def explain_no_entries(client: "Client", name: str, value: object, start: object, end: object) -> None:
+    """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
+    from .._core.hints import (
+        PROBE_TIMEOUT_S,
+        TypedSelection,
+        is_number,
+        is_numeric_text,
+        values_by_field,
+        warn_program,
+    )
+
+    if (meant := sender_of(client).suspicions.meant_index(name)) and is_no_index(client, name, PROBE_TIMEOUT_S):
+        warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
+    for place, values in enumerate(() if isinstance(value, TypedSelection) else values_by_field(value, start, end)):
+        is_text = all(map(is_numeric_text, values))
+        if is_text != all(map(is_number, values)) and sender_of(client).suspicions.take(
+            "index value", (name, place, is_text)
+        ):
+            found = sample_of_index(client, name, place)
+            if is_text and found and all(map(is_number, found)):
+                warn_program(f"nothing is found in index {name!r} by a string, because it contains numbers")
+            elif not is_text and found and all(map(is_numeric_text, found)):
+                warn_program(f"nothing is found in index {name!r} by a number, because it contains numeric strings")
+
+
+def sample_of_index(client: "Client", name: str, place: int) -> list[object]:
+    """Some values of the field at `place`. Of the first: one that begins with a sign or a digit, and a number."""
+    from .._core.hints import PROBE_TIMEOUT_S, SAMPLE_ENTRIES
+
+    ranges: list[tuple[Any, Any]] = [(None, None)] if place else [("-", ":"), (-inf, inf)]
+    limit = SAMPLE_ENTRIES if place else 1
+    found: list[object] = []
+    try:
+        for start, end in ranges:
+            matches = client.find(name, start=start, end=end, limit=limit, with_records=False, timeout=PROBE_TIMEOUT_S)
+            for match in matches._next_page() or ():
+                whole = match.decoded_index_value
+                found += (whole if isinstance(whole, tuple) else (whole,))[place : place + 1]
+        if place and found:
+            listed = sender_of(client).bulk_read(ListDefinitionsRequest(name=name), PROBE_TIMEOUT_S)
+            if any(":number" in it for each in listed.indexes for it in each.definition.fields[place : place + 1]):
+                return []  # it converts the text of a query too
+    except RingholdError:  # also that of a first field with a conversion, which has no texts
+        return []
+    return [each for each in found if each is not None]
+
+
+def explain_no_records(client: "Client", filter: str, prefix: bytes) -> None:
+    """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
+    from ..._internal.filters.parsing import parse_filter
+    from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
+
+    compared = sorted(compared_with_numbers(parse_filter(filter).root))
+    if paths := [each for each in compared if sender_of(client).suspicions.take("numeric text", (prefix, each))]:
+        warn_of_compared_texts(paths, sample_values(client, prefix))
+
+
+def explain_order(client: "Client", prefix: bytes, order_by: Sequence[str], matches: Sequence[Any] = ()) -> None:
+    """Warns of an order by numbers that are stored as text. `matches` without any spare it the requests."""
+    from .._core.hints import PROBE_TIMEOUT_S
+    from .._core.numeric_texts import SAMPLE_RECORDS, numeric_texts_at, unconverted_path, warn_of_text_order
+
+    for field in order_by:
+        if not sender_of(client).suspicions.take("text order", (prefix, field)):
+            continue
+        with suppress(RingholdError):  # no query fails for a warning
+            if (path := unconverted_path(field)) is None:
+                continue
+            # Records without the field are at one end.
+            values = [it.record.value for it in (*matches[:SAMPLE_RECORDS], *matches[-1:])]
+            if matches and not numeric_texts_at(path, values):
+                continue
+            if not numeric_texts_at(path, values := values + sample_values(client, prefix)):
+                continue
+            listed = sender_of(client).bulk_read(ListDefinitionsRequest(), PROBE_TIMEOUT_S)
+            covering = [it.definition for it in listed.indexes if prefix.startswith(it.definition.prefix)]
+            if not any(it.startswith(f"{path}:number") for each in covering for it in each.fields):
+                warn_of_text_order(path, values)  # an order reads a field as its index does
+
+
+def sample_values(client: "Client", prefix: bytes) -> list[bytes]:
+    """The values of some records, for a warning."""
+    from .._core.hints import PROBE_TIMEOUT_S
+    from .._core.numeric_texts import SAMPLE_RECORDS
+
+    with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
+        page = client.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
+        return [each.value for each in page or ()]
+    return []
+
+
+def is_no_index(client: "Client", name: str, timeout_s: float) -> bool:
+    """False if that is not known: the query has succeeded, and must not fail for a warning."""
+    with suppress(RingholdError):
+        matches = client.find(name, limit=1, with_records=False, timeout=timeout_s)
+        if not matches._next_page() and matches.next_page_token is None:
+            declared = sender_of(client).bulk_read(ListDefinitionsRequest(name=name), timeout_s)
+            return all(each.definition.name != name for each in declared.indexes)
+    return False
