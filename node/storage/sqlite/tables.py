@@ -48,13 +48,15 @@ _VALUE = (
     "THEN ifnull((SELECT value FROM large WHERE id = rows.value AND key = rows.key), x'') ELSE value END"
 )
 _IN_RANGE = "FROM rows WHERE key >= ? AND key < ?"
+# Recent versions of SQLite plan with the value of a bare `LIMIT ?`, and so recompile the statement after each binding.
+_LIMIT = "LIMIT ?+0"
 GET = f"SELECT {_VALUE} FROM rows WHERE key = ?"  # noqa: S608 - constants only
-SCAN_UP = f"SELECT key, {_VALUE} {_IN_RANGE} ORDER BY key LIMIT ?"
-SCAN_DOWN = f"SELECT key, {_VALUE} {_IN_RANGE} ORDER BY key DESC LIMIT ?"
-SCAN_FROM = f"SELECT key, {_VALUE} FROM rows WHERE key >= ? ORDER BY key LIMIT ?"  # noqa: S608 - constants only
-KEYS_UP = f"SELECT key {_IN_RANGE} ORDER BY key LIMIT ?"
-KEYS_DOWN = f"SELECT key {_IN_RANGE} ORDER BY key DESC LIMIT ?"
-SIZES_FROM = "SELECT key, length(value) FROM rows WHERE key >= ? ORDER BY key LIMIT ?"
+SCAN_UP = f"SELECT key, {_VALUE} {_IN_RANGE} ORDER BY key {_LIMIT}"
+SCAN_DOWN = f"SELECT key, {_VALUE} {_IN_RANGE} ORDER BY key DESC {_LIMIT}"
+SCAN_FROM = f"SELECT key, {_VALUE} FROM rows WHERE key >= ? ORDER BY key {_LIMIT}"  # noqa: S608 - constants only
+KEYS_UP = f"SELECT key {_IN_RANGE} ORDER BY key {_LIMIT}"
+KEYS_DOWN = f"SELECT key {_IN_RANGE} ORDER BY key DESC {_LIMIT}"
+SIZES_FROM = f"SELECT key, length(value) FROM rows WHERE key >= ? ORDER BY key {_LIMIT}"  # noqa: S608 - constants only
 """An id counts as a small value."""
 LAST_LARGE_ID = "SELECT ifnull(max(id), 0) FROM large"
 GET_CONVERSION = "SELECT next_key FROM conversion"

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.storage.sqlite import tables
 from ringhold.node.storage.sqlite.engine import SqliteEngine
 from ringhold.node.storage.sqlite.settings import configure
 
@@ -83,3 +84,18 @@ def test_file_whose_creation_was_interrupted(tmp_path: Path) -> None:
     (tmp_path / "first.sqlite").rename(tmp_path / "rows.sqlite")
     with closing(SqliteEngine(tmp_path)) as engine:
         assert engine._file.reader.pragma("auto_vacuum") == 2
+
+
+def test_reads_are_compiled_once(tmp_path: Path) -> None:
+    """SQLite calls an authorizer only while it compiles. Version 3.54 would do so for each value of a bare LIMIT."""
+    tables.prepare_file(tmp_path / "rows")
+    statements = [each for each in vars(tables).values() if isinstance(each, str) and each.startswith("SELECT")]
+    statements.append(tables.select_keys([(b"a", b"b"), (b"c", b"d")], 1, False)[0])
+    compiled = []
+    with closing(sqlite3.connect(tmp_path / "rows")) as connection:
+        connection.set_authorizer(lambda action, *_: compiled.append(action) or sqlite3.SQLITE_OK)
+        for sql in statements:
+            connection.execute(sql, [1] * sql.count("?")).fetchall()
+            compiled.clear()
+            connection.execute(sql, [2] * sql.count("?")).fetchall()
+            assert not compiled, sql
