@@ -87,3 +87,7 @@ UNIONS_LEVEL = 4
 """Leaders read the indexes of the branches of an `$or` together, more ranges than RANGES_MAX, and long filters."""
 
 # Level 5
+COVERED_COUNTS_LEVEL = 5
+"""Partitions note the indexes with entries from nested arrays. A count in any other index may skip the records."""
+INDEXED_SORTS_LEVEL = 5
+"""Leaders sort with the help of an index that lacks the records without a value."""

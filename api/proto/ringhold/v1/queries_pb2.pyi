@@ -20,7 +20,7 @@ class Criteria(_message.Message):
     def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort")
+    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort", "sorted_limit", "sort_id")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,8 @@ class QueryRequest(_message.Message):
     SHARES_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELDS_FIELD_NUMBER: _ClassVar[int]
     NEVER_SORT_FIELD_NUMBER: _ClassVar[int]
+    SORTED_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    SORT_ID_FIELD_NUMBER: _ClassVar[int]
     criteria: Criteria
     order_by: _containers.RepeatedScalarFieldContainer[str]
     limit: int
@@ -57,7 +59,9 @@ class QueryRequest(_message.Message):
     shares: int
     sort_fields: _containers.RepeatedScalarFieldContainer[str]
     never_sort: bool
-    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., with_read_token: bool = ..., own_writes: _Optional[_Iterable[_Union[OwnWrite, _Mapping]]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ...) -> None: ...
+    sorted_limit: int
+    sort_id: bytes
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., with_read_token: bool = ..., own_writes: _Optional[_Iterable[_Union[OwnWrite, _Mapping]]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ..., sorted_limit: _Optional[int] = ..., sort_id: _Optional[bytes] = ...) -> None: ...
 
 class OwnWrite(_message.Message):
     __slots__ = ("key", "value")
@@ -68,7 +72,7 @@ class OwnWrite(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class QueryResponse(_message.Message):
-    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "read_token", "last_ticket", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer")
+    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "read_token", "last_ticket", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer", "warnings")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +93,7 @@ class QueryResponse(_message.Message):
     OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     JOIN_OFFER_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[_kv_pb2.Record]
     count: int
     next_page_token: bytes
@@ -109,7 +114,8 @@ class QueryResponse(_message.Message):
     offers_shares: bool
     claims: _kv_pb2.IndexClaims
     join_offer: bytes
-    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AggregateRequest(_message.Message):
     __slots__ = ("criteria", "aggregation", "page_token")
@@ -182,12 +188,14 @@ class PatchFirstRequest(_message.Message):
     def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., edits: _Optional[_Union[_kv_pb2.Edits, _Mapping]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ...) -> None: ...
 
 class PatchFirstResponse(_message.Message):
-    __slots__ = ("record", "header")
+    __slots__ = ("record", "header", "warnings")
     RECORD_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     record: _kv_pb2.Record
     header: _kv_pb2.Header
-    def __init__(self, record: _Optional[_Union[_kv_pb2.Record, _Mapping]] = ..., header: _Optional[_Union[_kv_pb2.Header, _Mapping]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, record: _Optional[_Union[_kv_pb2.Record, _Mapping]] = ..., header: _Optional[_Union[_kv_pb2.Header, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeleteByCriteriaRequest(_message.Message):
     __slots__ = ("criteria", "page_token")
