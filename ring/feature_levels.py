@@ -91,3 +91,8 @@ COVERED_COUNTS_LEVEL = 5
 """Partitions note the indexes with entries from nested arrays. A count in any other index may skip the records."""
 INDEXED_SORTS_LEVEL = 5
 """Leaders sort with the help of an index that lacks the records without a value."""
+
+LARGE_TRANSACTIONS_LEVEL = 5
+"""A transaction may have more operations than a command of a batch."""
+PRECISE_CONFLICTS_LEVEL = 5
+"""A prepared write conflicts with a transaction's index query only if it affects the examined ranges."""

@@ -16,7 +16,7 @@ import msgspec
 from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
-from ...api._internal.wire.transactions import keys_of_transaction
+from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.access import Permissions
@@ -70,6 +70,7 @@ from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
 from .transactions.requests import (
     check_operands_enabled,
+    check_size_enabled,
     cross_partition,
     fit_edits_to_level,
     operations_of,
@@ -287,7 +288,9 @@ class Gateway:
         fit_edits_to_level(request, self._limits, feature_level)
         lists = operations_of(request, self._limits)
         check_operands_enabled(request, feature_level)
-        if sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
+        count = sum(map(len, lists))
+        check_size_enabled(count, feature_level)
+        if count > SMALL_TRANSACTION_OPERATIONS_MAX or sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
             await next_slice()  # planning and proposing parse it again (P8)
         outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)
         return transact_response(request, outcome, header, user)

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.errors import InvalidRequest, Overloaded, Reason
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import turns_pb2
@@ -190,6 +190,6 @@ class Turns:
 
 def check_key_count(request: turns_pb2.TakeTurnRequest, _limits: Limits) -> None:
     """Raises InvalidRequest if a ticket has more keys than a transaction can."""
-    if (count := len(request.read_keys) + len(request.written_keys)) > MUTATIONS_PER_COMMAND_MAX:
-        message = f"a ticket has at most {MUTATIONS_PER_COMMAND_MAX} keys, this one has {count}"
-        raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+    if (count := len(request.read_keys) + len(request.written_keys)) > TRANSACTION_OPERATIONS_MAX:
+        message = f"a ticket has at most {TRANSACTION_OPERATIONS_MAX} keys, this one has {count}"
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(TRANSACTION_OPERATIONS_MAX)})

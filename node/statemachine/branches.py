@@ -33,6 +33,7 @@ from .operations import (
     split_transaction,
 )
 from .staged import StagedBatch
+from .steps import decode_positions
 from .unique_entries import UniqueEntries, check_parts_granted, written_content
 
 NO_EFFECT = bytes([UNCHANGED])
@@ -168,6 +169,7 @@ def first_refusal(own: bytes, own_at: int, elsewhere: Branch) -> bytes:
     """
     refusals = [(elsewhere.refused_at, elsewhere.refusal)] if elsewhere.refusal else []
     if own:
-        refusals.append((elsewhere.positions[own_at] if own_at < len(elsewhere.positions) else own_at, own))
+        positions = decode_positions(elsewhere.positions)
+        refusals.append((positions[own_at] if own_at < len(positions) else own_at, own))
     position, refusal = min(refusals, default=(0, b""))
     return NO_EFFECT * position + refusal

@@ -1,6 +1,6 @@
 """Keeps the index rows of a partition in step with its records, also if they are too many for one slice (P4, P8).
 
-A transaction of 2 kB can delete 96 records with 4,096 entries each, and must change all records in one engine write. So
+A small transaction can delete 250 records with 4,096 entries each, and must change all records in one engine write. So
 a replica may *postpone* index rows: with a record it stores which entries the index still has for it, and writes the
 difference in the next slices. Until then it applies nothing else of the partition, and answers no index query of it.
 See docs/internals/network.md.

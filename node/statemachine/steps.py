@@ -4,11 +4,12 @@ Every replica runs this for every step. A repeated field is read as `field[:]`, 
 ends with an exception inside of protobuf, which costs more than the rest of a short loop.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, NEW_UNIQUE_VALUES_MAX
+from ...api._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
+from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
@@ -45,13 +46,29 @@ GAINED_MAX = GRANTS_MAX + 1
 """The gained entries that a branch lists. Among so many one lacks its grant, so further ones would change nothing."""
 
 KEYS_PER_PART_MAX = 2 * GRANTS_MAX
-PARTS_MAX = 2 * GRANTS_MAX
+PARTS_MAX = TRANSACTION_OPERATIONS_MAX + GRANTS_MAX
 FORGOTTEN_MAX = 256
 ANCHOR_MS_MAX = 2**62
 
 
 def part_id(attempt: bytes, number: int) -> bytes:
     return attempt + number.to_bytes(PART_ID_BYTES - ATTEMPT_BYTES, "big")
+
+
+def encode_positions(positions: Iterable[int]) -> bytes:
+    """The positions of a part's operations in their branch, with UTF-8 as the variable-length code.
+
+    A position below 128 takes one byte, as all positions do below LARGE_TRANSACTIONS_LEVEL.
+
+    >>> encode_positions([0, 95, 1249]).hex(" ")
+    '00 5f d3 a1'
+    """
+    return "".join(map(chr, positions)).encode()
+
+
+def decode_positions(encoded: bytes) -> list[int]:
+    """The inverse of `encode_positions`. It accepts any bytes, because replicas must apply what is logged (P11)."""
+    return [min(ord(each), TRANSACTION_OPERATIONS_MAX) for each in encoded.decode(errors="replace")]
 
 
 def parse_step(encoded: bytes, request_id: bytes, *, is_resolve: bool) -> TransactionStep:
@@ -117,7 +134,7 @@ def _is_valid_branch(branch: Branch, attempt: bytes) -> bool:
     return (
         len(parts) <= PARTS_MAX
         and len(branch.gained) <= GAINED_MAX
-        and branch.refused_at <= MUTATIONS_PER_COMMAND_MAX
+        and branch.refused_at <= TRANSACTION_OPERATIONS_MAX
         and (not branch.refusal or is_refusal(branch.refusal))
         and _are_parts_of(parts, attempt)
     )

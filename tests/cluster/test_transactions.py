@@ -114,9 +114,9 @@ def test_a_consistent_read_has_a_result_for_each_key(client: Client) -> None:
     """A repeated key counts once for the limit."""
     assert values(client, "b", "missing", *["a"] * 100) == [b"10", None, *[b"10"] * 100]
     assert values(client) == []
-    assert values(client, *map(str, range(96))) == [None] * 96
-    with pytest.raises(InvalidRequest, match="at most 96 keys can be read atomically, not 97"):
-        values(client, *map(str, range(97)))
+    assert values(client, *map(str, range(1_000))) == [None] * 1_000
+    with pytest.raises(InvalidRequest, match="at most 1,000 keys can be read atomically, not 1,001"):
+        values(client, *map(str, range(1_001)))
     with pytest.raises(InvalidRequest, match="stale reads are not a consistent snapshot"):
         client.get_many(["a"], atomic=True, consistency="stale")
 
@@ -224,8 +224,8 @@ def test_a_function_that_fails_writes_nothing(client: Client) -> None:
         for then, kind, message in (
             (lambda txn: txn.get("missing"), KeyNotFound, "'missing'"),
             (lambda txn: txn.set("b", "", ttl=-1), InvalidRequest, "ttl is -1"),
-            (lambda txn: txn.get_many(map(str, range(94))), InvalidRequest, "at most 96 reads and writes"),
-            (lambda txn: [txn.delete(str(each)) for each in range(94)], InvalidRequest, "would have 97"),
+            (lambda txn: txn.get_many(map(str, range(1_001))), InvalidRequest, "at most 1,000 reads"),
+            (lambda txn: [txn.delete(str(each)) for each in range(251)], InvalidRequest, "this one has 251"),
             (lambda txn: txn.of("p/"), TypeError, "a view or a collection"),
             (lambda txn: txn.of(other.namespace("p/")), ValueError, "another client"),
             (lambda _: never_run(), TypeError, "returned a coroutine"),

@@ -411,7 +411,8 @@ class Transact(Call):
         return await transaction.commit(**options)
 
     def expect(self, model: Model, world: World) -> Any:
-        if not 0 < len(self.when + self.then + self.otherwise) <= world.constants.get("MUTATIONS_PER_COMMAND_MAX", 96):
+        writes = sum(isinstance(each, Mutation) for each in self.then + self.otherwise)
+        if not self.when + self.then + self.otherwise or writes > world.constants.get("TRANSACTION_WRITES_MAX", 250):
             raise Refused("TRANSACTION_INVALID")
         for operation in self.then + self.otherwise:
             if isinstance(operation, Mutation):

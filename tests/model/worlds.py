@@ -100,6 +100,8 @@ def draw_world(seed: int) -> World:
         MATCH_WORK=200,
         CLAIMS_PER_PART_MAX=2,
     )
+    if "MUTATIONS_PER_COMMAND_MAX" in constants:
+        constants["TRANSACTION_WRITES_MAX"] = constants["MUTATIONS_PER_COMMAND_MAX"]
     if constants.keys() & {"OPERATION_WORK", "MATCH_WORK"}:  # a slice then has two or three of them
         constants["WORK_PER_SLICE"] = 512
     if "value_bytes_max" in limits and dice.chance(0.7):  # the budgets are at least a multiple of this limit

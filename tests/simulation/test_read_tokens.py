@@ -88,7 +88,7 @@ async def test_invalid_queries_and_tokens_are_refused():
             query(offset=1),
             query(consistency=kv_pb2.CONSISTENCY_STALE),
             query(count_only=True, order_by=["n"]),
-            query(own_writes=[{"key": b"k"}] * 97),
+            query(own_writes=[{"key": b"k"}] * 251),
             query(own_writes=[{"key": b"k"}], with_read_token=False),
         ):
             with pytest.raises(InvalidRequest) as refused:

@@ -1,9 +1,19 @@
-"""The keys of a transaction and the signs of its comparisons, which both clients and nodes need."""
+"""The limits, keys and comparison operators of a transaction, which both clients and nodes need."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Literal, TypeAlias
 
+from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
+
+TRANSACTION_READS_MAX = 1_000
+TRANSACTION_WRITES_MAX = 250
+"""Comparisons and Gets are reads. Replicas apply a transaction without a pause, so these bound the stall (P8)."""
+
+TRANSACTION_OPERATIONS_MAX = TRANSACTION_READS_MAX + TRANSACTION_WRITES_MAX
+
+SMALL_TRANSACTION_OPERATIONS_MAX = 96
+"""The limit on reads and writes together below LARGE_TRANSACTIONS_LEVEL."""
 
 Operator: TypeAlias = Literal["<", "<=", ">", ">=", "==", "!="]
 
@@ -17,16 +27,38 @@ OPERATOR_SIGNS: Mapping[str, kv_pb2.Operator] = {
 }
 
 
+def check_operation_counts(*, reads: int, writes: int) -> None:
+    """Raises InvalidRequest if a transaction has too many of either."""
+    if reads > TRANSACTION_READS_MAX:
+        raise too_many("reads and comparisons", reads, TRANSACTION_READS_MAX)
+    if writes > TRANSACTION_WRITES_MAX:
+        raise too_many("writes", writes, TRANSACTION_WRITES_MAX)
+
+
+def too_many(what: str, count: int, limit: int) -> InvalidRequest:
+    return InvalidRequest(
+        Reason.TRANSACTION_INVALID,
+        f"a transaction can have at most {limit:,} {what}, and this one has {count:,}; nothing was written. Split the "
+        "work into several transactions, or use a batch if it need not be atomic",
+        {"count": str(count), "limit": str(limit)},
+    )
+
+
+def written_and_read_keys(operations: Iterable[kv_pb2.Operation]) -> tuple[list[bytes], list[bytes]]:
+    written: list[bytes] = []
+    read: list[bytes] = []
+    for operation in operations:
+        if kind := operation.WhichOneof("kind"):
+            (read if kind == "get" else written).append(getattr(operation, kind).key)
+    return written, read
+
+
 def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
     """All keys, those of mutations first. The first one stands for the transaction, in its InDoubt and in Resolve.
 
     With read tokens it is of their shard, because only the home can compare ranges. Raises InvalidRequest.
     """
-    changed: list[bytes] = []
-    read: list[bytes] = []
-    for operation in (*request.then[:], *request.otherwise[:]):
-        if kind := operation.WhichOneof("kind"):
-            (read if kind == "get" else changed).append(getattr(operation, kind).key)
+    changed, read = written_and_read_keys(request.then[:] + request.otherwise[:])
     comparisons = request.when[:]
     if any(each.HasField("read_token") for each in comparisons):
         from .read_tokens import with_shard_first  # most programs start faster without it

@@ -163,7 +163,7 @@ def get_records(
     options: ClientOptions,
     keys: Annotated[list[str], argument("KEY...", "One or more keys.")],
     stale: Stale = False,
-    consistent: Annotated[bool, option("--consistent", "Read up to 96 keys from a consistent snapshot.")] = False,
+    consistent: Annotated[bool, option("--consistent", "Read up to 1,000 keys from a consistent snapshot.")] = False,
 ) -> None:
     """Show the records stored under one or more keys.
 

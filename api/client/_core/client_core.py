@@ -25,9 +25,8 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.host.system import asks_for_traces
-from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..._internal.wire.hash_tags import home_key_of
-from ..._internal.wire.transactions import keys_of_transaction
+from ..._internal.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
@@ -217,9 +216,9 @@ class ClientCore:
         if consistency_of(consistency) == kv_pb2.CONSISTENCY_STALE:
             message = 'stale reads are not a consistent snapshot: pass either atomic=True or consistency="stale"'
             raise InvalidRequest(Reason.CONSISTENCY_INVALID, message)
-        if len(keys) > MUTATIONS_PER_COMMAND_MAX:
-            message = f"at most {MUTATIONS_PER_COMMAND_MAX} keys can be read atomically, not {len(keys)}"
-            raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+        if len(keys) > TRANSACTION_READS_MAX:
+            message = f"at most {TRANSACTION_READS_MAX:,} keys can be read atomically, not {len(keys):,}"
+            raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(TRANSACTION_READS_MAX)})
         request = kv_pb2.TransactRequest(then=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys])
         parse = partial(wire.transaction_result_of, request)
         return ReadCall(self._context, keys[0], self.call_timeout_s(timeout), request, parse).with_other_keys(keys[1:])

@@ -11,6 +11,7 @@ from ....ring.feature_levels import (
     EDITS_LEVEL,
     FILTERS_LEVEL,
     HEALING_LEVEL,
+    LARGE_TRANSACTIONS_LEVEL,
     LATEST_RULES_LEVEL,
     QUERY_ACTIONS_LEVEL,
     SELECTION_LEVEL,
@@ -47,6 +48,7 @@ HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats", "start_at
 """Without declared indexes, a node that ignores these gives the same matches, or further ones that the client drops."""
 
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
+LARGE_TRANSACTION_REFUSALS = ("a transaction has 1 to 96 comparisons", "a transaction has at most 96 writes")
 EMPTY_PATCH_OF_LEVEL_2 = "a patch needs fields to merge or numbers to add"
 """What a node of version 0.2.0 says to `PatchRequest.edits`, which it does not see."""
 RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
@@ -102,6 +104,8 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     if error.reason == Reason.UNIMPLEMENTED and isinstance(request, PatchFirstRequest | DeleteByCriteriaRequest):
         method = "patch_first" if isinstance(request, PatchFirstRequest) else "the delete of a query"
         return _needs_level(method, QUERY_ACTIONS_LEVEL)
+    if any(each in error.message for each in LARGE_TRANSACTION_REFUSALS):
+        return _needs_level("a transaction with more than 96 reads and writes", LARGE_TRANSACTIONS_LEVEL)
     is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
     is_of_operand = error.reason == Reason.CONDITION_INVALID and "false, null or a number" in error.message
     if is_unknown_method or is_of_operand or has_refused_filter(error, request):

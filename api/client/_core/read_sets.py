@@ -12,7 +12,6 @@ from types import CoroutineType
 from typing import Any, TypeAlias
 
 from ..._internal.arguments import check_seconds
-from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..._internal.wire.read_tokens import (
     check_reads_together,
     check_same_shard,
@@ -21,7 +20,7 @@ from ..._internal.wire.read_tokens import (
     is_in_shard,
     key_of_shard,
 )
-from ...errors import InvalidRequest, Reason
+from ..._internal.wire.transactions import check_operation_counts
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
@@ -74,14 +73,14 @@ class ReadSet:
         known = self.writes, self.read, self._found
         with self.lock:
             new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
-            self._check_room(len(new))
+            self._check_room(reads=len(new))
             self.read.update({key: self._snapshot[key] for key in new if key in self._snapshot})
         return [key for key in new if key not in self._snapshot]
 
     def add(self, key: bytes, record: Record | None) -> None:
         """Of two reads of a key that ran side by side, the first counts for both."""
         with self.lock:
-            self._check_room(key not in self.read)
+            self._check_room(reads=key not in self.read)
             self.read.setdefault(key, record)
 
     def check_shard(self, hash_tag: bytes) -> None:
@@ -96,7 +95,7 @@ class ReadSet:
         read = decode_read_token(read_token)
         identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
         with self.lock:
-            self._check_room(identity not in self._queries)
+            self._check_room(reads=identity not in self._queries)
             check_reads_together([*(self._queries | {identity: read}).values()])
             self._queries[identity] = read
             for each in records:
@@ -165,7 +164,7 @@ class ReadSet:
             elif earlier is not None:
                 write = replace(write, keep_ttl=False)
         with self.lock:
-            self._check_room(earlier is None)
+            self._check_room(writes=earlier is None)
             self.writes[key] = write
             if before_commit is not None:
                 self.before_commit[before_commit] = None
@@ -192,15 +191,9 @@ class ReadSet:
         """Whether `comparisons` hold for these records."""
         return all(version_of(each) == version_of(records[key]) for key, each in self.read.items())
 
-    def _check_room(self, added: int) -> None:
+    def _check_room(self, *, reads: int = 0, writes: int = 0) -> None:
         self.check_open()
-        if (count := len(self.read) + len(self._queries) + len(self.writes) + added) > MUTATIONS_PER_COMMAND_MAX:
-            raise InvalidRequest(
-                Reason.TRANSACTION_INVALID,
-                f"a transaction has at most {MUTATIONS_PER_COMMAND_MAX} reads and writes, this one would have {count}; "
-                "a key that is read and written counts twice",
-                {"limit": str(MUTATIONS_PER_COMMAND_MAX)},
-            )
+        check_operation_counts(reads=len(self.read) + len(self._queries) + reads, writes=len(self.writes) + writes)
 
 
 def version_of(record: Record | None) -> int:

@@ -10,7 +10,7 @@ from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.values.paths import PATH_BYTES_MAX
-from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ....api.errors import RingholdError
 from ....api.limits import MIB, Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -376,7 +376,7 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         raise RingholdError("UNKNOWN_REQUEST", "this node can't run a command without an anchor")
     if (
         command.has_patches or command.step is not None
-    ) and command.operation_count > MUTATIONS_PER_COMMAND_MAX + 1:  # with a TRANSACT
+    ) and command.operation_count > TRANSACTION_OPERATIONS_MAX + 1:  # with a TRANSACT
         raise RingholdError("UNKNOWN_REQUEST", "the command has too many operations")
     for kind, key, operand in command.operations:
         limits.check_key(key)

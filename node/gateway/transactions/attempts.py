@@ -12,6 +12,7 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionSte
 from ....ring.feature_levels import CHECKED_GRANTS_LEVEL
 from ....ring.topology import Topology
 from ...statemachine.operations import Command
+from ...statemachine.steps import encode_positions
 from .claims import Claiming
 from .parts import AttemptParts, Preparation
 from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, unique_changes
@@ -66,7 +67,7 @@ def step_without_reports(plan: CommitPlan, parts: AttemptParts) -> TransactionSt
     decide.fingerprint = plan.fingerprint
     decide.comparisons_fail = plan.has_lost
     if plan.shares:
-        decide.then.positions, otherwise_positions = plan.shares[plan.home].positions
+        decide.then.positions, otherwise_positions = map(encode_positions, plan.shares[plan.home].positions)
         if otherwise_positions:  # replicas need not check a branch that is absent
             decide.otherwise.positions = otherwise_positions
     return step

@@ -19,6 +19,7 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from ....api.errors import InDoubt, Overloaded, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ....api.limits import KIB
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
 from ....ring.topology import SYSTEM_GROUP, Topology
@@ -26,8 +27,8 @@ from ...replication.pending import Applied, KeysLocked
 from ...runtime.shared_slots import SharedSlots
 from ...runtime.supervisor import Supervisor
 from ...statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
-from ...statemachine.operations import Command
-from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, is_valid_decision
+from ...statemachine.operations import Command, Condition
+from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is_valid_decision
 from ..outcomes import raise_verdict, read_outcome
 from ..records import unreadable
 from ..routing.router import ClaimsNeeded, Router
@@ -46,6 +47,9 @@ SMALL_COMMAND_CLAIMS_MAX = 4
 LARGE_COMMANDS_MAX = 4
 """Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
 them a step can take long enough to lose its locks."""
+
+COMPARED_BYTES_MAX = 256 * KIB
+"""The size of one read of the records that a transaction compares."""
 
 PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
 
@@ -247,14 +251,27 @@ class Coordinator:
     async def _has_lost(self, plan: CommitPlan, deadline: float) -> bool:
         """Whether one of `plan.conditions` fails. Its read waits for the transaction that is changing the record."""
         partitions = self._topology().partitions
+        by_group: dict[int, list[tuple[bytes, Condition]]] = {}
         for key, condition in plan.conditions:
-            (row,) = (await self._router.read(group_of_key(key, partitions), [key], deadline)).rows
-            try:
-                if not condition.is_met(0 if row is None else decode_row(row).version):
-                    return True
-            except ValueError as error:
-                raise unreadable("the record", error) from error
+            by_group.setdefault(group_of_key(key, partitions), []).append((key, condition))
+        for group, conditions in by_group.items():
+            while conditions:
+                versions = await self._first_versions(group, [key for key, _ in conditions], deadline)
+                for (_, condition), version in zip(conditions, versions, strict=False):
+                    if not condition.is_met(version):
+                        return True
+                del conditions[: len(versions)]
         return False
+
+    async def _first_versions(self, group: int, keys: Sequence[bytes], deadline: float) -> list[int]:
+        """The versions of as many records as fit into one read, and at least one. A missing record has version 0."""
+        answer = await self._router.read(group, keys, deadline, COMPARED_BYTES_MAX)
+        if not answer.rows:
+            answer = await self._router.read(group, keys[:1], deadline)
+        try:
+            return [0 if row is None else decode_row(row).version for row in answer.rows]
+        except ValueError as error:
+            raise unreadable("the record", error) from error
 
     async def _attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
         """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
@@ -327,9 +344,10 @@ class Coordinator:
             shares.append((positions, read_outcome(applied).results))
         placed: dict[int, OperationResult] = {}
         for positions, results in shares:
-            if len(positions) != len(results):
+            decoded = decode_positions(positions)
+            if len(decoded) != len(results):
                 return None
-            placed.update(zip(positions, results, strict=True))
+            placed.update(zip(decoded, results, strict=True))
         return msgspec.structs.replace(outcome, results=[placed[position] for position in sorted(placed)])
 
     def _decision_in(self, outcome: Outcome) -> Decision:

@@ -29,7 +29,7 @@ from ...statemachine.operations import (
     split_operation,
     split_transaction,
 )
-from ...statemachine.steps import GAINED_MAX
+from ...statemachine.steps import GAINED_MAX, encode_positions
 from ...statemachine.unique_entries import gain_digest
 
 CONFLICTS_WITHOUT_WAITING = 2
@@ -45,7 +45,7 @@ class PartitionShare(msgspec.Struct, frozen=True):
     operations: bytes
     operation_count: int
     has_patches: bool
-    positions: tuple[bytes, bytes]
+    positions: tuple[Sequence[int], Sequence[int]]
 
 
 class ProbedClaim(NamedTuple):
@@ -126,7 +126,7 @@ def plan_transaction(
         key = keys[0] if group == home else key_of(own[0])
         encoded = encode_transaction(key, when.values(), then.values(), otherwise.values())
         has_patches = request.has_patches and any(operation[0] in PATCH_KINDS for operation in own)
-        shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(then.keys()), bytes(otherwise.keys())))
+        shares[group] = PartitionShare(encoded, len(own), has_patches, (list(then), list(otherwise)))
     assert home in shares, "the first key belongs to an operation"
     share, only_reads = shares[home], kinds <= READING_KINDS
     may_compare_versions = CHECK | CONDITIONAL in kinds and not only_reads
@@ -169,7 +169,7 @@ def plan_command(group: int, command: Command) -> CommitPlan:
     plan = CommitPlan(home=group, command=command, keys=[key for _, key, _ in operations])
     if is_transaction(operations):
         _, then, otherwise = split_transaction(operations)
-        positions = bytes(range(len(then))), bytes(range(len(otherwise)))
+        positions = range(len(then)), range(len(otherwise))
         plan.shares = {
             group: PartitionShare(command.operations, command.operation_count, command.has_patches, positions)
         }
@@ -190,8 +190,8 @@ def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionS
         add_part(decide.otherwise, part, otherwise_positions, report.otherwise)
 
 
-def add_part(branch: Branch, part: PartName, positions: bytes, found: Report.OfBranch) -> None:
-    branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=positions)
+def add_part(branch: Branch, part: PartName, positions: Sequence[int], found: Report.OfBranch) -> None:
+    branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=encode_positions(positions))
     branch.read_bytes += min(found.read_bytes, READ_BYTES_MAX)
     if branch.read_bytes > READ_BYTES_MAX:
         refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
@@ -245,6 +245,6 @@ def unique_changes(
     return sorted(gained, key=lambda each: each.position), lost
 
 
-def position_in(positions: bytes, own_position: int) -> int:
+def position_in(positions: Sequence[int], own_position: int) -> int:
     """A refusal of the whole transaction has the position 0, also in a branch without operations."""
     return positions[own_position] if own_position < len(positions) else 0

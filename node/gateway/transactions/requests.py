@@ -8,14 +8,19 @@ from ....api._internal.documents.edits import (
     zoned_operands,
 )
 from ....api._internal.documents.relations import check_relation, is_converting
-from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard, reads_in
 from ....api._internal.wire.status import to_operation_error
+from ....api._internal.wire.transactions import (
+    SMALL_TRANSACTION_OPERATIONS_MAX,
+    TRANSACTION_OPERATIONS_MAX,
+    check_operation_counts,
+    too_many,
+)
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import FILTERS_LEVEL, VALUES_LEVEL
+from ....ring.feature_levels import FILTERS_LEVEL, LARGE_TRANSACTIONS_LEVEL, VALUES_LEVEL
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.levels import not_enabled
@@ -102,15 +107,27 @@ def check_operands_enabled(request: kv_pb2.TransactRequest, feature_level: int) 
         raise not_enabled(FILTERS_LEVEL, feature_level)
 
 
+def check_size_enabled(operation_count: int, feature_level: int) -> None:
+    """Raises Unsupported while some node may refuse the steps of a transaction for their size."""
+    if feature_level < LARGE_TRANSACTIONS_LEVEL and operation_count > SMALL_TRANSACTION_OPERATIONS_MAX:
+        error = not_enabled(LARGE_TRANSACTIONS_LEVEL, feature_level)
+        size = f"the transaction has {operation_count:,} reads and writes, more than {SMALL_TRANSACTION_OPERATIONS_MAX}"
+        raise error_for(error.reason, f"{size}; {error.message}", error.details)
+
+
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
     """Raises InvalidRequest unless the transaction fits into one command."""
     count = len(request.when) + len(request.then) + len(request.otherwise)
-    if not 0 < count <= MUTATIONS_PER_COMMAND_MAX:
-        message = f"a transaction has 1 to {MUTATIONS_PER_COMMAND_MAX} comparisons and operations, this one has {count}"
-        raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
+    if not count:
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, "the transaction has no comparison and no operation")
+    if count > TRANSACTION_OPERATIONS_MAX:  # before any loop over the request (P12)
+        raise too_many("reads and writes together", count, TRANSACTION_OPERATIONS_MAX)
+    operations = request.then[:] + request.otherwise[:]
+    reads = len(request.when) + sum([each.HasField("get") for each in operations])
+    check_operation_counts(reads=reads, writes=count - reads)
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
-    edits = [each.patch.edits for each in (*request.then, *request.otherwise) if each.HasField("patch")]
+    edits = [each.patch.edits for each in operations if each.HasField("patch")]
     if sum(work_to_check(each.fields, len(each.forms)) for each in edits) > EDITS_WORK_MAX:
         message = "the patches of the transaction have too many edits, or too large filters, together"
         raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)

@@ -6,9 +6,8 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes, parse_token
-from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.status import from_operation_error
-from ....api._internal.wire.transactions import OPERATOR_SIGNS, Operator
+from ....api._internal.wire.transactions import OPERATOR_SIGNS, TRANSACTION_OPERATIONS_MAX, Operator
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -33,7 +32,7 @@ from .records import (
 from .values import Model, decode_json, only_one, raw_bytes
 
 SMALL_BODY_BYTES_MAX = 16 * KIB
-FIT_INTO_COMMAND = Meta(max_length=MUTATIONS_PER_COMMAND_MAX)
+FIT_INTO_COMMAND = Meta(max_length=TRANSACTION_OPERATIONS_MAX)
 
 Outcome: TypeAlias = Literal["applied", "aborted", "unknown"]
 OUTCOMES: Mapping[int, Outcome] = {

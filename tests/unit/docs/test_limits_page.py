@@ -11,6 +11,7 @@ from ringhold.api._internal.indexes import conversions, field_values, index_defi
 from ringhold.api._internal.values import paths
 from ringhold.api._internal.wire import commands, read_tokens
 from ringhold.api._internal.wire.positions import OFFSET_MAX
+from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, TTL_MS_MAX, Limits
 from ringhold.node import config
@@ -69,7 +70,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "deleted by range": [records.RANGE_KEYS_MAX, records.RANGE_BYTES_MAX, delete_range.PARTITIONS_PER_PAGE],
     "deleted or patched": [key_pages.KEYS_PER_PAGE_MAX],
     "Changes of a watch": [positions.PAGE_BYTES_MAX],
-    "Transaction size": [commands.MUTATIONS_PER_COMMAND_MAX],
+    "Transaction size": [TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX],
     "named by a transaction": [branches.NAMED_BYTES_MAX],
     "`return_previous`": [branches.READ_BYTES_MAX],
     "in a transaction": [read_tokens.EXAMINED_MAX, read_tokens.EXAMINED_BYTES_MAX],

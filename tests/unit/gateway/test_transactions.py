@@ -93,8 +93,8 @@ async def test_a_retry_returns_the_first_outcome() -> None:
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({}, "this one has 0"),
-        ({"then": [GET_A] * 50, "otherwise": [GET_A] * 47}, "this one has 97"),
+        ({}, "no comparison and no operation"),
+        ({"then": [GET_A] * 500, "otherwise": [GET_A] * 501}, "this one has 1,001"),
         ({"then": [{"set": {"key": A, "value": bytes(MIB)}}] * 3}, "the transaction has 31"),
         ({"then": [{}]}, "is empty"),
         ({"then": [{"get": {}}]}, "the key is empty"),

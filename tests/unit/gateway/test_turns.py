@@ -113,7 +113,7 @@ async def test_one_user_fills_only_half_of_the_room() -> None:
 
 @pytest.mark.parametrize(
     "fields",
-    [{"ticket_id": b""}, {"ticket_id": bytes(65)}, {"read_keys": [bytes(5_000)]}, {"read_keys": [b"k"] * 96}],
+    [{"ticket_id": b""}, {"ticket_id": bytes(65)}, {"read_keys": [bytes(5_000)]}, {"read_keys": [b"k"] * 1_250}],
     ids=["no id", "long id", "long key", "many keys"],
 )
 @virtual_time

@@ -20,7 +20,7 @@ GET, LARGE_SET = {"get": {"key": b"k"}}, {"set": {"key": b"k", "value": bytes(MI
 TOO_LARGE = [
     ("KV/Batch", kv_pb2.BatchRequest(operations=[GET] * 1_001), "BATCH_TOO_LARGE"),
     ("KV/Batch", kv_pb2.BatchRequest(operations=[LARGE_SET] * 3), "BATCH_TOO_LARGE"),
-    ("KV/Transact", kv_pb2.TransactRequest(then=[GET] * 97), "TRANSACTION_INVALID"),
+    ("KV/Transact", kv_pb2.TransactRequest(then=[GET] * 1_251), "TRANSACTION_INVALID"),
     ("KV/Transact", kv_pb2.TransactRequest(then=[LARGE_SET] * 3), "TRANSACTION_INVALID"),
     ("KV/GetByIndex", kv_pb2.GetByIndexRequest(index="i", where=[{"index": "j"}] * 9), "QUERY_INVALID"),
     ("KV/Watch", kv_pb2.WatchRequest(prefix=bytes(4 * MIB)), "MESSAGE_TOO_LARGE"),

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from .....api._internal.filters.parsing import Filter
 from .....api._internal.slicing import Sliced
-from .....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from .....api._internal.wire.merge import Match, NodeMatches, response_bytes
 from .....api._internal.wire.positions import Cursor
 from .....api._internal.wire.read_tokens import (
@@ -29,6 +28,7 @@ from .....api._internal.wire.read_tokens import (
     key_of_shard,
     tag_of_shard,
 )
+from .....api._internal.wire.transactions import TRANSACTION_WRITES_MAX
 from .....api.errors import InvalidRequest, Reason
 from .....api.limits import Limits
 from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -255,8 +255,8 @@ def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
         raise invalid("a query with a read token is never stale")
     if request.count_only and (request.order_by or request.fields):
         raise invalid("a count has no order and no fields")
-    if len(request.own_writes) > MUTATIONS_PER_COMMAND_MAX:
-        raise invalid(f"a transaction has at most {MUTATIONS_PER_COMMAND_MAX} writes")
+    if len(request.own_writes) > TRANSACTION_WRITES_MAX:
+        raise invalid(f"a transaction has at most {TRANSACTION_WRITES_MAX} writes")
     for each in request.own_writes:
         limits.check_key(each.key)
         limits.check_value(each.value)
