@@ -27,12 +27,15 @@ from ..statemachine.encoding import Verdict, encode_outcome
 from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
+    PRECISE_CONFLICTS,
     PREDECESSOR,
     SET,
     Addition,
     Command,
     Operation,
     ParsedCommand,
+    compares_ranges,
+    is_transaction,
     parse_command,
     parse_operations,
     with_addition,
@@ -129,6 +132,8 @@ class Proposals:
         self._predictions = Predictions(engine=replica_set.engine, clock=clock)
         self.full_quotas: FullQuotas | None = None
         """None while no quota is used up. admin/quota_sums.py keeps it current."""
+        self.has_precise_conflicts = False
+        """Whether the cluster has PRECISE_CONFLICTS_LEVEL."""
 
     def propose_request(
         self,
@@ -285,9 +290,8 @@ class Proposals:
                 needed_claims = machine.foresee_claims(command, operations, self._replica_set.engine)
         except Damaged as error:
             raise self._after_damage(group, error) from error
-        if after is not None:
-            named = Command(after.request_id, after.anchor_ms, owner=after.owner)
-            additions.append((command.operation_count, PREDECESSOR, named.encode()))
+        if after is not None or is_transaction(command.operations):
+            additions += self._additions_to_whole(command, after)
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
         outcome = self._propose_logged(group, command, logged, operations, command_id, needed_claims)
         if rehearsal is not None:
@@ -295,6 +299,16 @@ class Proposals:
             self._predictions.add(command_id, () if is_part else followed, rehearsal)
             self._admission.observe(command_id, self._predictions.complete)
         return outcome
+
+    def _additions_to_whole(self, command: ParsedCommand, after: Command | ParsedCommand | None) -> list[Addition]:
+        """The additions that belong to no single operation."""
+        additions: list[Addition] = []
+        if self.has_precise_conflicts and compares_ranges(command.operations):
+            additions.append((command.operation_count, PRECISE_CONFLICTS, b""))
+        if after is not None:
+            named = Command(after.request_id, after.anchor_ms, owner=after.owner)
+            additions.append((command.operation_count, PREDECESSOR, named.encode()))
+        return additions
 
     def _expected_rows(self, group: int, machine: RecordStateMachine) -> Callable[[bytes], bytes]:
         """See `Predictions.row`."""

@@ -13,7 +13,12 @@ from math import inf
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
-from ...ring.feature_levels import DIVIDED_ENTRIES_LEVEL, DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
+from ...ring.feature_levels import (
+    DIVIDED_ENTRIES_LEVEL,
+    DIVIDED_RANGES_LEVEL,
+    POSTPONED_ROWS_LEVEL,
+    PRECISE_CONFLICTS_LEVEL,
+)
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
@@ -231,6 +236,7 @@ class Replication:
         self._applier.may_divide_entries = level >= DIVIDED_ENTRIES_LEVEL
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
         self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
+        self.proposals.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""

@@ -73,6 +73,10 @@ number of operations as its position."""
 FULL_QUOTA = 6
 """The addition that refuses an operation, with the quota that it would exceed (quotas.py). From feature level 3 on."""
 
+PRECISE_CONFLICTS = 7
+"""The addition that selects the rule of PRECISE_CONFLICTS_LEVEL for all CHECK_RANGES (range_checks.py). It is empty,
+and has the position of a PREDECESSOR. A new opcode would change the fingerprint of a retry during an upgrade."""
+
 Addition: TypeAlias = tuple[int, int, bytes]
 """What a leader adds to an operation: (its position in the command, kind, content)."""
 
@@ -310,6 +314,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     index_command: IndexCommand | None = None
     has_patches: bool = False
     predecessor: "ParsedCommand | None" = None
+    has_precise_conflicts: bool = False
     backup_command: BackupCommand | None = None
     step: TransactionStep | None = None
     logged: bytes = b""
@@ -330,6 +335,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     if encoded[:1] in _MESSAGE_KINDS:
         return _parse_message(encoded)
     logged, stamp, additions, predecessor, step = encoded, 0, b"", None, None
+    has_precise_conflicts = False
     try:
         kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         if kind == WRAPPED:
@@ -350,7 +356,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
             kind, start = RESOLVE if kind == OWNED_RESOLVE else MUTATE, start + 1 + len(owner)
         operations = parse_operations(encoded, start, has_patches)
         if additions:
-            predecessor = _merge_additions(operations, additions)
+            predecessor, has_precise_conflicts = _merge_additions(operations, additions)
             has_patches = has_patches and any(each[0] in PATCH_KINDS for each in operations)  # all may be refused
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
@@ -358,7 +364,17 @@ def parse_command(encoded: bytes) -> ParsedCommand:
         raise UnknownCommand("the command has parts that this version does not know")
     fingerprint = xxh3_64_digest(encoded[start:])
     command = ParsedCommand(
-        request_id, anchor_ms, operations, fingerprint, kind == RESOLVE, owner, stamp, None, has_patches, predecessor
+        request_id,
+        anchor_ms,
+        operations,
+        fingerprint,
+        kind == RESOLVE,
+        owner,
+        stamp,
+        None,
+        has_patches,
+        predecessor,
+        has_precise_conflicts,
     )
     return command if step is None else _with_step(command, step, logged)
 
@@ -393,12 +409,13 @@ def wrap_command(encoded: bytes, catalog_stamp: int, additions: Iterable[Additio
     return b"".join(parts)
 
 
-def _merge_additions(operations: list[Operation], encoded: bytes) -> ParsedCommand | None:
-    """Put the additions of a wrapped command into its operations, and return its predecessor if it has one.
+def _merge_additions(operations: list[Operation], encoded: bytes) -> tuple[ParsedCommand | None, bool]:
+    """Put the additions of a wrapped command into its operations.
 
-    Raises UnknownCommand and struct.error.
+    Returns its predecessor, if any, and whether it has PRECISE_CONFLICTS. Raises UnknownCommand and struct.error.
     """
     start, last = 0, -1
+    has_precise_conflicts = False
     while start != len(encoded):
         position, addition, size = _ADDITION_HEAD.unpack_from(encoded, start)
         start += _ADDITION_HEAD.size + size
@@ -406,11 +423,14 @@ def _merge_additions(operations: list[Operation], encoded: bytes) -> ParsedComma
         if addition == PREDECESSOR and (position, start) == (len(operations), len(encoded)):
             if added[:1] in LEADER_KINDS:
                 raise UnknownCommand("the predecessor is not the command of a client")
-            return parse_command(added)
+            return parse_command(added), has_precise_conflicts
+        if addition == PRECISE_CONFLICTS and last < position == len(operations) and not size:
+            last, has_precise_conflicts = position, True
+            continue
         if start > len(encoded) or not last < position < len(operations):
             raise UnknownCommand("an addition is incomplete, or belongs to no operation")
         last, operations[position] = position, with_addition(operations[position], addition, added)
-    return None
+    return None, has_precise_conflicts
 
 
 def with_addition(operation: Operation, addition: int, added: bytes) -> Operation:

@@ -8,6 +8,7 @@ restart. A leader cannot predict it, and computes the patches of both branches. 
 branch, the next attempt treats the comparison as failed.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -18,18 +19,25 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.keyspace import END, Bounds, keys_with_prefix, row_key
+from ..storage.keyspace import END, Bounds, escape, keys_with_prefix, row_key
+from .cost import ENTRY_WORK
 from .declared_indexes import DeclaredIndexes
+from .encoding import split_valid_indexes
 from .expiry import ReadTime, expiry_time_ms
-from .operations import CHECK_RANGES, Operation, split_transaction
+from .locks import WRITING_KINDS
+from .operations import CHECK_RANGES, PATCH_KINDS, Operation, ParsedCommand, split_transaction
 from .parts import Parts
 from .query_spec import Source
 from .staged import StagedBatch
+from .unique_entries import written_content
 
 PASSED_MAX = 10_000
 PASSED_BYTES_MAX = 16 * MIB
 """Beyond these the comparisons of a command fail, so they must never change. They are twice what its queries may have
 examined, because a replica also passes expired records, and the entries that other shards have gained meanwhile."""
+
+PREPARED_ENTRIES_MAX = 100_000
+"""The comparisons of a command also fail if they have to test more entries of prepared writes. It must never change."""
 
 ROWS_PER_SCAN = 128
 BYTES_PER_SCAN = MIB // 4
@@ -57,16 +65,43 @@ def ranges_in(read: ReadRanges) -> list[Bounds]:
     return list(map(Bounds, edges[::2], edges[1::2]))
 
 
+def is_in_ranges(pair: bytes, ranges: Sequence[Bounds]) -> bool:
+    """The ranges are disjoint and in ascending order.
+
+    >>> [is_in_ranges(pair, [Bounds(b"b", b"c"), Bounds(b"d", b"")]) for pair in (b"a", b"b", b"c", b"e")]
+    [False, True, False, True]
+    """
+    started = bisect_right(ranges, pair, key=lambda each: each.start)
+    if not started:
+        return False
+    end = ranges[started - 1].end
+    return not end or pair < end
+
+
+def prepared_entries(writes: Sequence[Operation]) -> list[bytes] | None:
+    """All index entries that a part's writes of one key may add, in either branch. None if they are unknown."""
+    entries: list[bytes] = []
+    for kind, _, rest in writes:
+        if content := written_content(kind, rest):
+            entries += split_valid_indexes(content)
+        elif kind in PATCH_KINDS:
+            return None
+    return entries if writes else None
+
+
 @dataclass(slots=True)
 class Comparing:
     """The comparison of one command. It changes nothing, so a replica that has lost this begins it again."""
 
-    operations: Sequence[Operation]
+    command: ParsedCommand
     staged: StagedBatch
     """That of the present slice."""
     steps: Iterator[bool] = field(init=False)
     passed: int = 0
     passed_bytes: int = 0
+    tested_entries: int = 0
+    prepared_writes: dict[bytes, dict[bytes, list[Operation]]] = field(default_factory=dict)
+    """By part and key, so that several queries parse a part only once."""
 
     @property
     def is_within_limits(self) -> bool:
@@ -83,16 +118,16 @@ class RangeChecks:
         self._indexes = indexes
         self._paused: Comparing | None = None
 
-    def hold(self, transaction: Sequence[Operation], staged: StagedBatch) -> bool | None:
+    def hold(self, command: ParsedCommand, staged: StagedBatch) -> bool | None:
         """Whether all ranges are as the queries have seen them. None after a pause. Raises Damaged."""
-        tokens = [rest for kind, _, rest in split_transaction(transaction)[0] if kind == CHECK_RANGES]
+        tokens = [rest for kind, _, rest in split_transaction(command.operations)[0] if kind == CHECK_RANGES]
         if not tokens:
             return True
         if self._state.postponed_records:  # the command has removed an expired record, whose entries are still there
             return None
         comparing, self._paused = self._paused, None
-        if comparing is None or comparing.operations is not transaction:
-            comparing = Comparing(transaction, staged)
+        if comparing is None or comparing.command is not command:
+            comparing = Comparing(command, staged)
             comparing.steps = self._steps(tokens, comparing)
         comparing.staged = staged
         for may_hold in comparing.steps:
@@ -111,7 +146,8 @@ class RangeChecks:
             except InvalidRequest:  # only a faulty node sends that (P11)
                 yield False
                 return
-            yield self._can_be_read(read, comparing.staged) and not self._may_be_written(read, comparing.staged)
+            yield self._can_be_read(read, comparing.staged)
+            yield from self._check_prepared_writes(read, comparing)
             digest = RangeDigest()
             for bounds in ranges_in(read):
                 yield from self._add_range(read, bounds, digest, comparing)
@@ -126,20 +162,60 @@ class RangeChecks:
             return False
         return outline.definitions[outline.declared[read.index]].prefix == read.index_prefix
 
-    def _may_be_written(self, read: ReadRanges, staged: StagedBatch) -> bool:
-        """Whether a part may change the ranges that another home may have committed already.
+    def _unfinished_writers(self, key: bytes) -> list[bytes]:
+        """The parts that write a key, and that another home may have committed already.
 
         A part whose home is this partition is not decided yet, so it comes after this command.
         """
-        prepared, holders = self._parts.prepared, self._parts.locks.holders
-        staged.cost.work += len(holders) * LOCK_WORK
+        return [each for each in self._parts.locks.writers([key]) if self._parts.prepared[each].home != self._group]
+
+    def _may_change(self, examined_key: bytes) -> bool:
+        return examined_key in self._parts.locks.holders and bool(self._unfinished_writers(examined_key))
+
+    def _check_prepared_writes(self, read: ReadRanges, comparing: Comparing) -> Iterator[bool]:
+        """Fails if a prepared write may put a record into the ranges.
+
+        The order of the locks differs between replicas, so the result must not depend on it.
+        """
+        holders, ranges = self._parts.locks.holders, ranges_in(read)
+        comparing.staged.cost.work += len(holders) * LOCK_WORK
         prefix, tag = read.prefix, read.hash_tag
         keys = [name for name in holders if isinstance(name, bytes) and is_in_shard(name, prefix, tag)]
         if keys and not read.index:
-            ranges = ranges_in(read)
             lowest, highest = (ranges[0].start, ranges[-1].end) if ranges else (b"", b"")
             keys = [key for key in keys if lowest <= key and (not highest or key < highest)]
-        return any(prepared[part_id].home != self._group for part_id in self._parts.locks.writers(keys))
+        for key in keys:
+            for part_id in self._unfinished_writers(key):
+                if read.index and comparing.command.has_precise_conflicts:
+                    yield not self._may_enter(read.index, ranges, key, part_id, comparing)
+                else:
+                    yield False
+
+    def _may_enter(
+        self, index: str, ranges: Sequence[Bounds], key: bytes, part_id: bytes, comparing: Comparing
+    ) -> bool:
+        """Whether a part may give a record an entry in these ranges of an index."""
+        if self._parts.prepared[part_id].catalog_stamp != self._state.catalog_stamp:
+            return True  # its entries were derived for other indexes
+        entries = prepared_entries(self._writes_of(part_id, comparing).get(key, ()))
+        if entries is None:
+            return True
+        comparing.tested_entries += 1 + len(entries)
+        comparing.staged.cost.work += LOOKUP_WORK + len(entries) * (2 * ENTRY_WORK + len(key))
+        if comparing.tested_entries > PREPARED_ENTRIES_MAX:
+            return True
+        name = escape(index.encode())
+        return any(is_in_ranges(each[len(name) :] + key, ranges) for each in entries if each.startswith(name))
+
+    def _writes_of(self, part_id: bytes, comparing: Comparing) -> dict[bytes, list[Operation]]:
+        if part_id not in comparing.prepared_writes:
+            operations = self._parts.command_of(self._parts.prepared[part_id], comparing.staged).operations
+            comparing.staged.cost.work += len(operations) * LOOKUP_WORK
+            writes = comparing.prepared_writes[part_id] = {}
+            for kind, key, rest in operations:
+                if kind in WRITING_KINDS:
+                    writes.setdefault(key, []).append((kind, key, rest))
+        return comparing.prepared_writes[part_id]
 
     def _add_range(self, read: ReadRanges, bounds: Bounds, digest: RangeDigest, comparing: Comparing) -> Iterator[bool]:
         source, prefix, tag = Source(read.index, bounds), read.prefix, read.hash_tag
@@ -159,6 +235,8 @@ class RangeChecks:
                 comparing.passed_bytes += len(stored)
                 comparing.staged.cost.work += PASSED_WORK + len(stored)
                 if is_in_shard(key, prefix, tag):
+                    if comparing.command.has_precise_conflicts and self._may_change(key):
+                        yield False
                     row = verify_checksum(self._stored_row(key, comparing) if source.index else stored)
                     if time.as_read(key, row) is not None:
                         digest.add(pair, row)

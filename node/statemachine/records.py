@@ -377,7 +377,7 @@ class RecordStateMachine:
         operations = command.operations
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            if (ranges_hold := self._range_checks.hold(operations, staged)) is not None:
+            if (ranges_hold := self._range_checks.hold(command, staged)) is not None:
                 progress.effects = self._branches.transact(command, staged, ranges_hold=ranges_hold)
             return ranges_hold is not None
         grants = grants_of(command)

@@ -44,7 +44,9 @@ def comparing_entry(choices: Choices, catalog_stamp: int, now_ms: int) -> LogEnt
     keys = [choices.pick((*SHARD_KEYS, *KEYS)) for _ in range(2)]
     then, otherwise = ([operations.encode_set(key, b"7", [("i", b"v")], ttl_ms=choices.byte() % 3)] for key in keys)
     command = Command(choices.take(2), now_ms, operations.encode_transaction(keys[0], when, then, otherwise), owner=b"")
-    return LogEntry(term=1, log_time_ms=now_ms, commands=[wrap_command(command.encode(), catalog_stamp, ())])
+    count = len(operations.parse_operations(command.operations))
+    additions = [(count, operations.PRECISE_CONFLICTS, b"")] if now_ms % 2 else []
+    return LogEntry(term=1, log_time_ms=now_ms, commands=[wrap_command(command.encode(), catalog_stamp, additions)])
 
 
 def check(data: bytes) -> None:

@@ -71,6 +71,8 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "cancelled_caller_leaves_locks": (transaction_scripts.reader_goes_before_the_decision, "keeps its locks"),
     "ranges_not_compared": (booking_scripts.two_guests_find_a_room_free, "overlapping bookings"),
     "ranges_compared_without_parts": (booking_scripts.room_is_queried_before_the_finish, "cycle with real time"),
+    "prepared_entries_ignored": (booking_scripts.index_is_queried_before_the_finish, "cycle with real time"),
+    "current_entries_ignored": (booking_scripts.booking_is_cancelled_before_the_finish, "a cancelled booking"),
 }
 """The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 

@@ -289,11 +289,27 @@ def ranges_not_compared() -> Iterator[None]:
 @contextmanager
 def ranges_compared_without_parts() -> Iterator[None]:
     """A commit overlooks what another home has committed in the shard, until that part is finished."""
-    with patched(seams.RANGE_CHECKS_MAY_BE_WRITTEN, lambda _: lambda *_: False):
+    with patched(seams.RANGE_CHECKS_UNFINISHED_WRITERS, lambda _: lambda *_: []):
+        yield
+
+
+@contextmanager
+def prepared_entries_ignored() -> Iterator[None]:
+    """An index query does not conflict with a prepared write that moves a record into its ranges."""
+    with patched(seams.RANGE_CHECKS_MAY_ENTER, lambda _: lambda *_: False):
+        yield
+
+
+@contextmanager
+def current_entries_ignored() -> Iterator[None]:
+    """An index query does not conflict with a prepared write that removes a record from its ranges."""
+    with patched(seams.RANGE_CHECKS_MAY_CHANGE, lambda _: lambda *_: False):
         yield
 
 
 TRANSACTION_BUGS = (
+    prepared_entries_ignored,
+    current_entries_ignored,
     ranges_not_compared,
     ranges_compared_without_parts,
     shared_claims_unlocked_too_early,

@@ -73,6 +73,9 @@ def key_in(room: bytes, name: str) -> bytes:
 class Guest(TransactionClient):
     """Its methods raise RingholdError."""
 
+    indexed_share = 0.6
+    """Of its queries, whose filter fits the index."""
+
     def __init__(self, name: str, simulator: Simulator, rooms: Rooms) -> None:
         super().__init__(name, simulator)
         self._rooms = rooms
@@ -87,8 +90,10 @@ class Guest(TransactionClient):
             await self.visit(other, await self.ask(room))
         elif chance < 0.65:
             await self.visit(room)
-        elif chance < 0.75:
+        elif chance < 0.72:
             await self._hold(room)
+        elif chance < 0.79:
+            await self.pay(room)
         else:
             await self.read_diary(room)
             await self.audit(room)
@@ -96,7 +101,9 @@ class Guest(TransactionClient):
     async def ask(self, room: bytes) -> Seen:
         """By the keys of the shard, by all keys of its partition, or by an index if there is one."""
         rng = self._rng
-        wanted: dict[str, Any] = {"to": {"$gte": 0}} | ({"room": room.decode()} if rng.random() < 0.6 else {})
+        wanted: dict[str, Any] = {"to": {"$gte": 0}} | (
+            {"room": room.decode()} if rng.random() < self.indexed_share else {}
+        )
         is_by_tag = rng.random() < 0.2
         criteria = criteria_of(wanted, PREFIX, room) if is_by_tag else criteria_of(wanted, key_in(room, ""))
         request = QueryRequest(criteria=criteria, order_by=rng.choice([[], ["to"], ["-to"]]), explain=True)
@@ -139,6 +146,12 @@ class Guest(TransactionClient):
             name = (await self._call(call, Reason.KEY_NOT_FOUND)).value.decode()
             writer = next(each for each in self._rooms.lists.transactions if each.name == name)
             writer.returned = min(writer.returned, self._now)
+
+    async def pay(self, room: bytes) -> None:
+        """Writes a record of the shard outside the queried index ranges, usually with another home."""
+        wallet, bill = b"wallet/" + room, key_in(room, "bill")
+        self._history.other_keys.update((wallet, bill))
+        await self._transact(request_of([Set(wallet, "0"), Set(bill, json.dumps({"room": "desk", "to": -1}))]))
 
     async def _hold(self, room: bytes) -> None:
         """A record in the ranges that matches no query, and expires."""
