@@ -11,7 +11,7 @@ from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
-from ...ring.feature_levels import SURVEYS_LEVEL
+from ...ring.feature_levels import COVERED_COUNTS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -63,6 +63,7 @@ class IndexBuilder:
     ) -> None:
         self.records = 0
         self.may_survey = False
+        self.may_survey_nesting = False
         self._context = context
         self._replication = replication
         self._groups = replication.groups
@@ -77,8 +78,9 @@ class IndexBuilder:
         return len(self._unfinished)
 
     def set_feature_level(self, level: int) -> None:
-        if level >= SURVEYS_LEVEL and not self.may_survey:
-            self.may_survey = True
+        enabled = level >= SURVEYS_LEVEL, level >= COVERED_COUNTS_LEVEL
+        if enabled > (self.may_survey, self.may_survey_nesting):
+            self.may_survey, self.may_survey_nesting = enabled
             for group in self._groups.group_ids:
                 self.wake(group)
 
@@ -96,7 +98,8 @@ class IndexBuilder:
         if not self.may_survey or not self._groups.is_leader(group):
             return False
         state = self._groups.state_machine(group).state
-        return bool(state.catalog_stamp) and state.survey != DONE
+        lacks_nesting = self.may_survey_nesting and state.nesting_survey != DONE
+        return bool(state.catalog_stamp) and (state.survey != DONE or lacks_nesting)
 
     async def _run(self) -> None:
         """One step at a time. Staying in one partition, each step tells the followers that the last is committed."""
@@ -152,11 +155,15 @@ class IndexBuilder:
             return False
         engine, machine = self._context.engine, self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine)
-        if machine.state.survey == NOT_BEGUN:  # a row that is read before that could change unnoted
-            command = IndexCommand(begins_survey=True)
+        state = machine.state
+        covers_nesting = state.nesting_survey != NOT_BEGUN
+        if state.survey == NOT_BEGUN or (self.may_survey_nesting and not covers_nesting):
+            # A row that is read before this command could change unnoted.
+            command = IndexCommand(begins_survey=True, begins_nesting_survey=self.may_survey_nesting)
         else:
             try:
-                steps = next_survey_step(engine, group, machine.indexes.outline(engine), machine.state.survey_position)
+                outline = machine.indexes.outline(engine)
+                steps = next_survey_step(engine, group, outline, state.survey_position, covers_nesting=covers_nesting)
                 command = IndexCommand(survey_step=await with_pauses(steps))
             except Damaged as error:
                 self._repair(group, error)

@@ -193,4 +193,5 @@ class Catalogs:
             raise RingholdError("UNKNOWN_REQUEST", f"the catalog is invalid: {error}") from error
         command = IndexCommand(catalog=catalog, expected_version=request.expected_version)
         command.begins_survey = self._builder.may_survey
+        command.begins_nesting_survey = self._builder.may_survey_nesting
         return encode_index_command(command)

@@ -1,4 +1,4 @@
-"""Finds the array fields in records that were indexed below feature level 4 (statemachine/array_fields.py).
+"""Finds the array fields and nested arrays in records from earlier feature levels (statemachine/array_fields.py).
 
 A step may be made of outdated rows: whatever has been written since the survey began was noted by its write.
 """
@@ -11,6 +11,7 @@ from ..statemachine.catalog import Outline
 from ..statemachine.cost import ENTRY_WORK, ROW_WORK
 from ..statemachine.encoding import ROW_HEAD_BYTES
 from ..statemachine.index_rows import stored_entries
+from ..statemachine.nested_arrays import nested_indexes_in
 from ..storage import keyspace
 from ..storage.checksums import verify_checksum
 from ..storage.engine import Reader
@@ -19,9 +20,22 @@ SURVEY_STEP_WORK_MAX = 1_024 * KIB
 """Raising it makes fewer commands, and lets the builds of other partitions wait for longer."""
 
 
-def next_survey_step(reader: Reader, group: int, outline: Outline, position: bytes) -> Sliced[SurveyStep]:
+def next_survey_step(
+    reader: Reader, group: int, outline: Outline, position: bytes, *, covers_nesting: bool = False
+) -> Sliced[SurveyStep]:
     """It reads only the keys that some index is on. Raises Damaged."""
     found: set[int] = set()
+    nested: set[int] = set()
+
+    def step_until(end: bytes) -> SurveyStep:
+        return SurveyStep(
+            start=position,
+            next=end,
+            array_fields=sorted(found),
+            covers_nesting=covers_nesting,
+            nested_indexes=sorted(nested),
+        )
+
     following = position
     work = 0
     for prefix in sorted({each.prefix for each in outline.definitions}):
@@ -29,16 +43,19 @@ def next_survey_step(reader: Reader, group: int, outline: Outline, position: byt
         end = keyspace.keys_with_prefix(prefix).end
         while not end or following < end:
             if work >= SURVEY_STEP_WORK_MAX:
-                return SurveyStep(start=position, next=following, array_fields=sorted(found))
+                return step_until(following)
             (rest,) = keyspace.row_ranges([group], keyspace.Bounds(following, end))
             rows = reader.scan(*rest, limit=per_slice(ROW_WORK), bytes_max=WORK_PER_SLICE)
             yield ROW_WORK
             if not rows:
                 break
             for _, stored in rows:
-                entries = stored_entries(verify_checksum(stored)[ROW_HEAD_BYTES:])
+                content = verify_checksum(stored)[ROW_HEAD_BYTES:]
+                entries = stored_entries(content)
+                if covers_nesting:
+                    nested.update(nested_indexes_in(content, outline))
                 found.update(array_fields_in(entries, outline))
                 work += (row_work := ROW_WORK + len(stored) + ENTRY_WORK * len(entries))
                 yield row_work
             following = rows[-1][0][keyspace.PREFIX_BYTES :] + b"\x00"
-    return SurveyStep(start=position, array_fields=sorted(found))
+    return step_until(b"")

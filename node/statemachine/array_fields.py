@@ -3,10 +3,12 @@
 In all other fields, each condition of a filter speaks of the same value, so a leader may use them all (P19). Replicas
 parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
 that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
+
+Indexes with entries from nested arrays (nested_arrays.py) are noted in the same way.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, MutableSequence, Sequence
 
 from ...api._internal.indexes.index_definitions import FIELDS_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
@@ -47,13 +49,21 @@ class ArrayFields:
         self._state = state
         self.known: frozenset[int] | None = None
         """Their numbers; None until the survey is done. It may also have some of a branch that was undone."""
+        self.nested: frozenset[int] | None = None
+        """Likewise, the ids of the indexes with entries from nested arrays."""
         self._publish()
 
     def _publish(self) -> None:
         self.known = frozenset(self._state.array_fields) if self._state.survey == DONE else None
+        self.nested = frozenset(self._state.nested_indexes) if self._state.nesting_survey == DONE else None
 
     def add(self, numbers: Iterable[int]) -> None:
-        stored = self._state.array_fields
+        self._insert(self._state.array_fields, numbers)
+
+    def add_nested(self, index_ids: Iterable[int]) -> None:
+        self._insert(self._state.nested_indexes, index_ids)
+
+    def _insert(self, stored: MutableSequence[int], numbers: Iterable[int]) -> None:
         for number in numbers:
             place = bisect_left(stored, number)
             if place == len(stored) or stored[place] != number:
@@ -66,17 +76,32 @@ class ArrayFields:
             self._state.survey = UNDER_WAY if outline.ids else DONE
             self._publish()
 
+    def begin_nesting_survey(self, outline: Outline) -> None:
+        """Reads all records again. The array fields stay known meanwhile."""
+        if self._state.nesting_survey == NOT_BEGUN:
+            self._state.nesting_survey = UNDER_WAY if outline.ids else DONE
+            self._state.survey_position = b""
+            self._publish()
+
     def advance_survey(self, step: SurveyStep) -> None:
         state = self._state
-        if state.survey == UNDER_WAY and step.start == state.survey_position:
-            self.add(step.array_fields)
-            state.survey_position = step.next
-            state.survey = UNDER_WAY if step.next else DONE
+        is_expected = step.covers_nesting if state.nesting_survey == UNDER_WAY else state.survey == UNDER_WAY
+        if not is_expected or step.start != state.survey_position:
+            return
+        self.add(step.array_fields)
+        self.add_nested(step.nested_indexes)
+        state.survey_position = step.next
+        if not step.next:
+            state.survey = DONE
+            if state.nesting_survey == UNDER_WAY:
+                state.nesting_survey = DONE
             self._publish()
 
     def forget_dropped(self, outline: Outline) -> None:
         stored = self._state.array_fields
         kept = [number for number in stored if number // FIELDS_MAX in outline.positions_by_id]
-        if len(kept) < len(stored):
+        nested = [each for each in self._state.nested_indexes if each in outline.positions_by_id]
+        if len(kept) < len(stored) or len(nested) < len(self._state.nested_indexes):
             stored[:] = kept
+            self._state.nested_indexes[:] = nested
             self._publish()

@@ -46,6 +46,7 @@ from .encoding import (
     split_valid_indexes,
     with_derived,
 )
+from .nested_arrays import nested_indexes_in
 from .parts import Parts
 from .staged import StagedBatch
 from .stored_names import stored_name
@@ -95,6 +96,8 @@ class DeclaredIndexes:
         """Raises Damaged."""
         if command.begins_survey:
             self.array_fields.begin_survey(self.outline(staged))
+            if command.begins_nesting_survey:
+                self.array_fields.begin_nesting_survey(self.outline(staged))
         if command.HasField("survey_step"):
             self.array_fields.advance_survey(command.survey_step)
         elif command.WhichOneof("kind"):
@@ -105,6 +108,11 @@ class DeclaredIndexes:
         """Whoever gives a record several entries calls this with them, or queries would miss it. Raises Damaged."""
         if self._state.survey and len({entry.partition(keyspace.END)[0] for entry in entries}) < len(entries):
             self.array_fields.add(array_fields_in(entries, self.outline(staged)))
+
+    def note_value(self, content: bytes, staged: StagedBatch) -> None:
+        """Whoever stores a record with entries calls this, even if they stay the same. Raises Damaged."""
+        if self._state.nesting_survey and content.find(b"[") != content.rfind(b"["):
+            self.array_fields.add_nested(nested_indexes_in(content, self.outline(staged)))
 
     def _change_catalog(self, command: IndexCommand, staged: StagedBatch) -> None:
         copy = load_copy(staged, self._group)
@@ -234,6 +242,7 @@ class DeclaredIndexes:
         staged.cost.add_rows(written=len(key) + len(content))
         entries = split_valid_indexes(content)
         self.note_entries(entries, staged)
+        self.note_value(content, staged)
         lost, gained = staged.cost.add_entries(key, old, entries)
         staged.changes.update((self._index_prefix + entry + key, None) for entry in lost)
         staged.changes.update((self._index_prefix + entry + key, b"") for entry in gained)

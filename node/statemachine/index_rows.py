@@ -47,6 +47,7 @@ class IndexRows:
 
     def replace(self, key: bytes, old_content: bytes, new_content: bytes, staged: StagedBatch) -> None:
         """Delete the entries that only the old content has, and add those that only the new one has, now or later."""
+        self._indexes.note_value(new_content, staged)
         new = without_value(new_content)
         if old_content.startswith(new):
             return

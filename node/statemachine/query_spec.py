@@ -134,6 +134,8 @@ class RecordTest(Struct, frozen=True):
     """On the value of the record (filtered_queries.py)."""
     entries: Callable[[bytes], bool] | None = None
     """False for a pair whose record can't meet the filter, and needs not be read. Only the leader sets it."""
+    is_covered: bool = False
+    """For a count: each selected entry proves the filter, unless it is from a nested array (covered_filters.py)."""
 
 
 class AggregateSpec(NamedTuple):

@@ -534,7 +534,7 @@ class RecordStateMachine:
             return b""
         changes: dict[bytes, bytes] = {}
         versions, size = [], 0
-        entry_lists = []
+        indexed = []
         cost = cost_to_append(
             0, [(key, rest[RESTORED_CONTENT_AT:]) for kind, key, rest in operations if kind == RESTORE]
         )
@@ -548,14 +548,16 @@ class RecordStateMachine:
             versions.append(rest[RESTORED_VERSION_AT : RESTORED_VERSION_AT + 8])
             content = rest[RESTORED_CONTENT_AT:]
             size += len(key) + len(content) - SIZE_BYTES
-            if len(entries := split_valid_indexes(content)) > 1:
-                entry_lists.append(entries)
+            if entries := split_valid_indexes(content):
+                indexed.append((content, entries))
             for entry in entries:
                 changes[index_prefix + entry + key] = b""
         if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
             return b""
-        for entries in entry_lists:
-            self.indexes.note_entries(entries, staged)
+        for content, entries in indexed:
+            self.indexes.note_value(content, staged)
+            if len(entries) > 1:
+                self.indexes.note_entries(entries, staged)
         staged.changes.update(changes)
         staged.cost.work += cost.work
         staged.cost.written += cost.written

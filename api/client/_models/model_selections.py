@@ -12,6 +12,7 @@ from datetime import date
 from functools import partial
 from itertools import starmap
 from typing import Any
+from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX
@@ -34,7 +35,7 @@ from .model_conditions import (
     has_operators,
     limited_depth,
 )
-from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
+from .model_descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of
 from .model_indexes import CASELESS
@@ -75,6 +76,8 @@ class Part:
     """The other reading, where `test` takes an unclear operand for a stored form."""
     indexed: Written | None = None
     """Of a single condition: what `sent` has without any widening."""
+    counts_exactly: bool = False
+    """Each record that matches `sent` either passes the `test` or does not load, so a count needs no recheck."""
 
 
 def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
@@ -115,6 +118,7 @@ class ModelFilter:
         self._unwidened = whole.as_written
         self.written = whole.sent
         self.doubts = whole.doubts
+        self._counts_exactly = whole.counts_exactly
         if not self._is_within_limits(whole.sent):
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
@@ -131,6 +135,7 @@ class ModelFilter:
             all_of([each.as_written for each in parts]),
             joined([each.doubts for each in parts]),
             partial(all_hold, [each.as_shown or each.test for each in parts]),
+            counts_exactly=all(each.counts_exactly for each in parts),
         )
 
     def _of_member(self, name: str, condition: Any, scope: IndexScope) -> Part:
@@ -145,6 +150,7 @@ class ModelFilter:
             {name: [each.as_written for each in parts]},
             joined([each.doubts for each in parts]),
             partial(combine, [each.as_shown or each.test for each in parts]),
+            counts_exactly=all(each.counts_exactly for each in parts),
         )
 
     def _of_condition(self, name: str, condition: Any, scope: IndexScope) -> Part:
@@ -178,7 +184,8 @@ class ModelFilter:
                 if (is_day or not is_equality) and misjudged_times(field, meant):
                     warn_of_bound(field.label)
         if doubts == [] or served == operators_of(condition):
-            return Part(test, written, written, doubts, as_shown, written)
+            counts_exactly = doubts == [] or _equals_usual_values(condition, operands)
+            return Part(test, written, written, doubts, as_shown, written, counts_exactly)
         indexed = Translation(self._model).of_filter({name: served}) if served else {}
         widened = {} if doubts is None else {"$or": [written, *doubts]}
         return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
@@ -206,7 +213,7 @@ class ModelFilter:
         """
         if (doubts := self.doubts) is None:
             return None
-        if not doubts:
+        if not doubts or self._counts_exactly:
             return text_of(self.written), None
         certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
         fits = all(map(self._is_within_limits, (certain, doubtful)))
@@ -300,6 +307,19 @@ class ModelFilter:
     def earlier_options(self) -> dict[str, Any]:
         """What version 0.3.0 has sent, to which its page tokens belong."""
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
+
+
+def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescriptor, Any]]) -> bool:
+    """Whether it is an equality with integers, booleans or UUIDs. A stored value that equals one loads as no other."""
+    operators = operators_of(condition)
+    if not operands or not operators.keys() <= {"$eq", "$in"} or None in operators.get("$in", ()):
+        return False
+    for field, meant in operands:
+        if type(meant) not in (int, bool, UUID) or field.kinds != [type(meant)]:
+            return False
+        if any(not step.is_default_certain and not isinstance(step.default, Default) for step in field.steps):
+            return False  # the filter may select a missing field by a default that the model then changes
+    return True
 
 
 def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:

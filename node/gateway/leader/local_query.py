@@ -104,7 +104,7 @@ class ViewedGroups:
     """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
 
     `outlines` has the distinct catalogs of the groups, each with one of its groups, and `array_fields` the distinct
-    results of `ArrayFields.known`.
+    results of `ArrayFields.known`. `nested` has those of `ArrayFields.nested`.
     """
 
     selected: SelectedGroups
@@ -112,6 +112,7 @@ class ViewedGroups:
     times: ReadTimes
     outlines: Mapping[Outline | None, int]
     array_fields: Collection[frozenset[int] | None]
+    nested: Collection[frozenset[int] | None]
 
 
 class LocalQueries:
@@ -272,12 +273,16 @@ class LocalQueries:
         records = self._replica_set.records
         outlines: dict[Outline | None, int] = {}
         array_fields = set()
+        nested = set()
         for group in groups:
-            outline, known = self._indexes_of(group)
+            outline, known, nested_ids = self._indexes_of(group)
             outlines[outline] = group
             array_fields.add(known)
+            nested.add(nested_ids)
         times = self._groups.read_times(groups)
-        return ViewedGroups(selected, {group: records[group] for group in groups}, times, outlines, array_fields)
+        return ViewedGroups(
+            selected, {group: records[group] for group in groups}, times, outlines, array_fields, nested
+        )
 
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
@@ -326,11 +331,12 @@ class LocalQueries:
             if spec.source.index or spec.source.declared or spec.source.outdated_from:
                 check_catalogs(view, viewed, spec)
             if groups:
+                if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
+                    spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
+                spec = covered_count(spec, viewed)
                 pause: Callable[[], Awaitable[None]]
                 is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
                 pause = next_slice if is_light else next_idle_slice
-                if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
-                    spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
                 if self._groups.page_warming.needs_keys():
                     page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)
                     spec, pause = replace(spec, announce=page.announce), page.pause
@@ -365,15 +371,16 @@ class LocalQueries:
         ):
             await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
-    def _indexes_of(self, group: int) -> tuple[Outline | None, frozenset[int] | None]:
-        """The outline and the array fields. None if it can't be read, which only a query of an index must report."""
+    def _indexes_of(self, group: int) -> tuple[Outline | None, frozenset[int] | None, frozenset[int] | None]:
+        """The outline, array fields and nested indexes. None if unreadable, which only an index query must report."""
         machine = self._groups.state_machine(group)
         if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
-            return None, None
+            return None, None, None
+        arrays = machine.indexes.array_fields
         try:
-            return machine.indexes.outline(self._replica_set.engine), machine.indexes.array_fields.known
+            return machine.indexes.outline(self._replica_set.engine), arrays.known, arrays.nested
         except Damaged:
-            return None, None
+            return None, None, None
 
 
 def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
@@ -381,6 +388,18 @@ def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> N
     for outline, group in viewed.outlines.items():
         if outline is None or not is_as_assumed(outline, spec):
             check_assumed(view, group, spec)
+
+
+def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Drops the filter if the entries prove it. A count that must still read records gets a smaller page."""
+    if not (spec.test.is_covered and spec.result.count_only):
+        return spec
+    index_id = spec.source.declared.get(spec.source.index)
+    if all(ids is not None and index_id not in ids for ids in viewed.nested):
+        spec = spec.with_test(filter=None, entries=None)
+    if spec.test.filter is None and not spec.test.where:
+        return spec
+    return spec.with_limits(matches_max=max(1, min(spec.limits.matches_max, spec.limits.examined_max)))
 
 
 async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:

@@ -291,6 +291,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
             hash_tag=request.hash_tag,
             once=request.once,
             once_last=request.once_last,
+            is_covered=request.is_covered,
             filter=parse_filter(request.filter) if request.filter else None,
             key_prefixes=tuple(request.key_prefixes),
         ),

@@ -31,7 +31,10 @@ def command(choices: Choices, group: Group) -> bytes:
     """Raises UnknownCommand."""
     stamp, kind = group.state_machine.state.catalog_stamp, choices.byte() % 6
     if kind == 0:
-        return encode_index_command(IndexCommand(catalog=(drawn := catalog(choices)), begins_survey=drawn.version > 1))
+        drawn = catalog(choices)
+        return encode_index_command(
+            IndexCommand(catalog=drawn, begins_survey=drawn.version > 1, begins_nesting_survey=drawn.version > 2)
+        )
     if kind == 1:
         return encode_index_command(choices.message(IndexCommand))
     if kind == 2 and (index := load_copy(group.rows, GROUP).unfinished) is not None:

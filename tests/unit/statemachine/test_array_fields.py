@@ -117,3 +117,52 @@ def test_a_survey_misses_no_record_while_others_are_written(monkeypatch, seed):
         group.apply(commands[-1], dice.choice(commands))
     assert len(commands) > 3
     assert check_array_fields(group.rows, GROUP) == []
+
+
+NESTED = b'{"a": [[1]]}'
+
+
+def nested(group):
+    return RecordStateMachine(group=GROUP, state=load_state(group.rows, GROUP)).indexes.array_fields.nested
+
+
+@pytest.mark.parametrize(
+    ("operation", "expected"),
+    [
+        (encode_set(b"flat", NESTED), {1}),  # its entries stay the same
+        (encode_set(b"k", b'{"a" :\n[2 ,\t[1]]}'), {1}),
+        (encode_set(b"k", b'{"\\u0061": [[1]]}'), {1}),
+        (encode_set(b"k", b'{"a": [[1]], "c": "%b"}' % (b"x" * 70_000)), {1}),
+        (encode_restore(b"k", StoredRecord(NESTED, 7, 3), overwrites=True), {1}),
+        (encode_transaction(b"k", [], [encode_set(b"k", NESTED), REFUSED], []), set()),
+        (encode_set(b"k", b'{"a": [1, 2], "b": [3]}'), set()),
+        (encode_set(b"k", b'{"a": 1, "polygon": [[1, 2], [3, 4]]}'), set()),
+    ],
+    ids=range(8),
+)
+def test_nested_arrays_in_indexed_fields_are_noted(operation, expected):
+    group = IndexedGroup(INDEX)
+    group.store({b"flat": b'{"a": 1}'})
+    group.apply(encode_backup_command(BackupCommand(revision_floor=10, restore_id=bytes(16))))
+    group.apply(group.derived(operation))
+    assert nested(group) == expected
+    group.declare()
+    assert nested(group) == set()
+
+
+def test_nested_arrays_of_an_earlier_level_are_found_by_a_second_survey():
+    """A delayed step of the first survey does not end it."""
+    group = IndexedGroup(INDEX, surveys=False)
+    group.store({b"k": NESTED})
+    outline = group.state_machine.indexes.outline(group.rows)
+
+    def take_step(**options):
+        step = finished(survey.next_survey_step(group.rows, GROUP, outline, b"", **options))
+        group.apply(encode_index_command(IndexCommand(survey_step=step)))
+
+    for is_second in (False, True):
+        group.apply(encode_index_command(IndexCommand(begins_survey=True, begins_nesting_survey=is_second)))
+        take_step()
+        assert (known(group), nested(group)) == (set(), None)
+    take_step(covers_nesting=True)
+    assert nested(group) == {1}

@@ -208,6 +208,7 @@ class PageQuestion(Question):
         if spec.test.filter is not None:
             query.filter = spec.test.filter.text
             query.once_last = spec.test.once_last
+            query.is_covered = spec.test.is_covered
             query.merged_fields = spec.source.merged_fields
         if spec.source.outdated_from:
             query.outdated_from = spec.source.outdated_from

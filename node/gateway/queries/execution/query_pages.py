@@ -28,14 +28,16 @@ from .....api.errors import InvalidRequest, Reason
 from .....api.limits import Limits
 from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from .....ring.access import Permissions
-from .....ring.feature_levels import SORT_LEVEL
+from .....ring.feature_levels import COVERED_COUNTS_LEVEL, SORT_LEVEL
 from .....ring.topology import Topology
 from ....reading.projection import PATHS_MAX
+from ....runtime.slices import with_pauses
 from ....statemachine.encoding import decode_row
 from ....statemachine.levels import not_enabled
 from ....statemachine.query_spec import Output, QuerySpec, Sorting
 from ....storage.keyspace import END, Bounds, bounds_from
 from ...records import fill_record, is_stale
+from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import Preferences, QueryPlan
 from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
 from ..planning.partitions import Reading
@@ -171,6 +173,7 @@ class QueryPages:
                     kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
                 )
         if request.count_only:
+            selection = await self._marked_if_covered(selection, planned, call.asking.topology)
             found = await self._count(call, selection, planned.choice, response)
         else:
             found = await self._records(call, selection, first, sort, response)
@@ -184,6 +187,16 @@ class QueryPages:
             await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
             explain_sort(response, sort)
         return response
+
+    async def _marked_if_covered(self, selection: Selection, planned: QueryPlan, topology: Topology) -> Selection:
+        """Lets the leaders count index entries without reading their records, and therefore in larger pages."""
+        if planned.access is None or selection.claim_names or topology.feature_level < COVERED_COUNTS_LEVEL:
+            return selection
+        if not await with_pauses(is_covered(planned.filter, planned.access)):
+            return selection
+        spec = selection.plan.spec.with_test(is_covered=True)
+        spec = spec.with_limits(matches_max=self._pipeline.coverage.limits.page_counted_max)
+        return replace(selection, plan=selection.plan._replace(spec=spec))
 
     async def _count(
         self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
