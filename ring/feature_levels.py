@@ -96,3 +96,5 @@ LARGE_TRANSACTIONS_LEVEL = 5
 """A transaction may have more operations than a command of a batch."""
 PRECISE_CONFLICTS_LEVEL = 5
 """A prepared write conflicts with a transaction's index query only if it affects the examined ranges."""
+DESCENDING_LEVEL = 5
+"""Indexes can have descending fields."""

@@ -11,7 +11,7 @@ from .._internal.indexes.index_definitions import (
     crowded_prefix,
 )
 from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total
-from .._internal.indexes.index_values import COMPOUND, split_fields
+from .._internal.indexes.index_values import COMPOUND, split_fields, without_directions
 from .._internal.indexes.prefix_table import PrefixTable
 from .._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
 from ..client import AnyOf, Client, DeclaredIndex
@@ -177,7 +177,7 @@ def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes,
 def queries_for(values: Iterable[bytes]) -> Iterator[list[set[bytes | None]]]:
     """The choices for each field of queries that cover the values. A query finds all combinations of its choices."""
     query: list[set[bytes | None]] = []
-    for value in sorted(values):
+    for value in sorted(map(without_directions, values)):
         fields: Sequence[bytes | None] = split_fields(value) if value.startswith(COMPOUND) else [value]
         alone = [{field} for field in fields]
         together = [old | new for old, new in zip(query or alone, alone, strict=True)]

@@ -10,7 +10,7 @@ from ...ring.access import AccessOperation, Right
 from ...ring.feature_levels import BACKUPS_LEVEL, FAILED_INDEXES_LEVEL, NAMED_ZONES_LEVEL, VALUES_LEVEL
 from ...ring.hashing import hashed_part
 from .._internal.arguments import to_bytes
-from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
+from .._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, level_of_rules, without_sign
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..client._blocking.paging import names_with_entries
@@ -255,8 +255,11 @@ class RestorePlanner:
             if self._to_prefix or not index.prefix.startswith(self._prefix):
                 continue
             definition = definition_of(index)
-            needed = NAMED_ZONES_LEVEL if definition.has_named_zone else level_of_rules(index.rules)
-            needed = VALUES_LEVEL if definition.has_later_operators else needed
+            needed = max(
+                level_of_rules(index.rules),
+                NAMED_ZONES_LEVEL if definition.has_named_zone else 0,
+                VALUES_LEVEL if definition.has_later_operators else 0,
+            )
             if index.rules > FIRST_RULES and level < needed:
                 raise RestoreRefused(
                     f"the indexes of the backup need feature level {needed}: run `ringhold cluster upgrade`"
@@ -382,6 +385,8 @@ class RestorePlanner:
 def stands_for(present: DeclaredIndex, index: ArchivedIndex) -> bool:
     """Later rules will do: a program may have declared its indexes before an old backup is restored."""
     is_alike = (present.prefix, present.fields, present.unique) == (index.prefix, index.fields, index.unique)
+    if index.rules < SIGNED_RULES <= present.rules and any(each != without_sign(each) for each in index.fields):
+        return False  # the same text names another field
     return is_alike and present.filter == index.filter and present.rules >= index.rules
 
 

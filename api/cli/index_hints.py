@@ -7,21 +7,23 @@ from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
-from .._internal.indexes.index_fields import IndexField
 from .._internal.values.paths import escaped_name
 from ..errors import RingholdError
 from .errors import print_note
 from .output import count_text, printable
 
 if TYPE_CHECKING:
-    from ..client import Client
+    from ..client import Client, DeclaredIndex
 
 SAMPLE_RECORDS = 50
 HINT_TIMEOUT_S = 2.0
 
 
-def note_unknown_fields(client: "Client", prefix: bytes, fields: Sequence[str]) -> None:
+def note_unknown_fields(client: "Client", index: "DeclaredIndex") -> None:
     """Compares a definition with the first records under its prefix."""
+    from ..client._core.declared_indexes import definition_of
+
+    prefix = index.prefix
     with suppress(RingholdError):  # the index is declared, and a hint must not make the command fail
         records = list(client.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=HINT_TIMEOUT_S))
         if not records:
@@ -31,7 +33,7 @@ def note_unknown_fields(client: "Client", prefix: bytes, fields: Sequence[str]) 
         for record in records:
             with suppress(ValueError, RecursionError):  # a value that is no JSON has no fields
                 known.update(paths_in(json.loads(record.value)))
-        for field in map(IndexField.parse, fields):
+        for field in definition_of(index).fields:
             path = field.path
             if path not in known and not field.has_substitutes:
                 hint = "; repeat --field for each field" if "," in path else did_you_mean(path, sorted(known))

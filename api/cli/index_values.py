@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._internal.documents.json_forms import TypeName, index_bytes, parse_index_value, typed_text
-from .._internal.indexes.index_values import COMPOUND, IndexValue, UntypedText, split_fields
+from .._internal.indexes.index_values import COMPOUND, IndexValue, UntypedText, split_fields, without_directions
 from .errors import UsageError
 from .output import printable
 
@@ -105,6 +105,7 @@ def index_value_text(value: bytes, show: Callable[[bytes], str] = printable) -> 
     >>> index_value_text(bytes.fromhex("f9 c0 02 19 99")), index_value_text(b"Paris")
     ('19.99', 'Paris')
     """
+    value = without_directions(value)
     if value.startswith(COMPOUND):
         with suppress(ValueError):
             return ", ".join("null" if each is None else index_value_text(each, show) for each in split_fields(value))

@@ -3,18 +3,21 @@
 from dataclasses import replace
 
 from ...api._internal.indexes.index_definitions import (
+    FIELDS_MAX,
     FIRST_RULES,
     LATEST_RULES,
     POSITION_RULES,
+    SIGNED_RULES,
     IndexDefinition,
     level_of_rules,
+    needs_sign,
 )
 from ...api._internal.indexes.index_derivation import check_defaults
 from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
 from ...api._internal.indexes.time_zones import by_name, have_other_transitions
 from ...api.proto.ringhold.v1 import indexes_pb2
-from ...ring.feature_levels import LATEST_RULES_LEVEL, VALUES_LEVEL
+from ...ring.feature_levels import DESCENDING_LEVEL, LATEST_RULES_LEVEL, VALUES_LEVEL
 from ..statemachine.levels import check_notation_enabled, not_enabled
 
 
@@ -25,10 +28,23 @@ def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.Inde
     return requested_definition(request)
 
 
-def parse_requested(sent: indexes_pb2.IndexDefinition) -> IndexDefinition:
+def parse_requested(sent: indexes_pb2.IndexDefinition, rules_max: int = SIGNED_RULES) -> IndexDefinition:
     """Checks what does not depend on the cluster. Raises InvalidRequest."""
-    rules = sent.rules or LATEST_RULES
-    return IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, rules, sent.filter)
+    has_signs = rules_max >= SIGNED_RULES and any(map(needs_sign, sent.fields[:FIELDS_MAX]))
+    rules = sent.rules or (SIGNED_RULES if has_signs else LATEST_RULES)
+    parsed = IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, rules, sent.filter)
+    return parsed if sent.rules or parsed.descending else replace(parsed, rules=LATEST_RULES)
+
+
+def rebuild_rules_max(request: indexes_pb2.RebuildIndexRequest, current: IndexDefinition, rules_max: int) -> int:
+    """The `rules_max` of a successor. An index never loses its positions, and a field that stays keeps its meaning."""
+    if request.fields and request.rules_max:
+        rules_max = max(request.rules_max, min(current.rules, POSITION_RULES))
+    else:
+        rules_max = max(rules_max, current.rules)
+    if current.has_signed_name_among(request.fields or current.field_texts):
+        return min(rules_max, POSITION_RULES)
+    return rules_max
 
 
 def latest_rules_at(feature_level: int) -> int:
@@ -36,18 +52,22 @@ def latest_rules_at(feature_level: int) -> int:
 
 
 def new_definition(
-    sent: indexes_pb2.IndexDefinition, feature_level: int, rules_max: int = POSITION_RULES
+    sent: indexes_pb2.IndexDefinition, feature_level: int, rules_max: int = SIGNED_RULES
 ) -> IndexDefinition:
     """The definition of an index that is about to be built, for a client that knows the rules up to `rules_max`.
 
     Raises InvalidRequest and FEATURE_NOT_ENABLED.
     """
-    wanted = parse_requested(sent)
+    wanted = parse_requested(sent, rules_max)
     check_notation_enabled(wanted, feature_level)
     check_defaults(wanted)
     if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
         for field in wanted.fields:
             field.check_notation()
+    if wanted.descending:
+        if feature_level < DESCENDING_LEVEL:
+            raise not_enabled(DESCENDING_LEVEL, feature_level)
+        return wanted
     if not sent.rules and wanted.has_positions and feature_level >= VALUES_LEVEL and rules_max >= POSITION_RULES:
         return replace(wanted, rules=POSITION_RULES)
     if feature_level >= level_of_rules(wanted.rules):
@@ -57,16 +77,22 @@ def new_definition(
     return replace(wanted, rules=FIRST_RULES)
 
 
-def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules_max: int = POSITION_RULES) -> bool:
+def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules_max: int = SIGNED_RULES) -> bool:
     """Whether a request repeats an existing definition. A program does that at each start, also after an upgrade."""
     has_rules = sent.rules in (0, existing.rules, min(existing.rules, rules_max))
-    return _compared(parse_requested(sent)) == _compared(existing) and has_rules
+    if existing.has_signed_name_among(sent.fields):
+        rules_max = POSITION_RULES
+    return _compared(parse_requested(sent, rules_max)) == _compared(existing) and has_rules
 
 
-def asks_for_successor(sent: indexes_pb2.IndexDefinition, successor: IndexDefinition) -> bool:
+def asks_for_successor(
+    sent: indexes_pb2.IndexDefinition, successor: IndexDefinition, rules_max: int = SIGNED_RULES
+) -> bool:
     """A rebuild is how an index gets new transitions of its zone, so here they count."""
-    return asks_for(sent, successor) and not have_other_transitions(parse_requested(sent).texts, successor.texts)
+    wanted = parse_requested(sent, rules_max)
+    return _compared(wanted) == _compared(successor) and not have_other_transitions(wanted.texts, successor.texts)
 
 
 def _compared(definition: IndexDefinition) -> tuple[object, ...]:
-    return definition.prefix, definition.unique, *map(by_name, definition.texts)
+    texts = definition.filter_text, *map(str, definition.fields)
+    return definition.prefix, definition.unique, definition.descending, *map(by_name, texts)

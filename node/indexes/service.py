@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from ...api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES
+from ...api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES, SIGNED_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
@@ -32,7 +32,15 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .requested import asks_for, asks_for_successor, latest_rules_at, new_definition, parse_requested, sent_definition
+from .requested import (
+    asks_for,
+    asks_for_successor,
+    latest_rules_at,
+    new_definition,
+    parse_requested,
+    rebuild_rules_max,
+    sent_definition,
+)
 from .rights import (
     check_drop,
     check_may_constrain,
@@ -88,10 +96,11 @@ class IndexService:
         deadline: float,
         author: Author | None = None,
         *,
-        rules_max: int = POSITION_RULES,
+        rules_max: int = SIGNED_RULES,
     ) -> pb2.CreateIndexResponse:
         sent = sent_definition(request)
-        name = parse_requested(sent).name
+        rules_max = request.rules_max or rules_max
+        name = parse_requested(sent, POSITION_RULES).name  # what a sign means depends on the existing index
         self.catalogs.check_enabled()
         coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
         while True:
@@ -194,7 +203,7 @@ class IndexService:
         deadline: float,
         author: Author | None = None,
         *,
-        rules_max: int = POSITION_RULES,
+        rules_max: int = SIGNED_RULES,
     ) -> pb2.RebuildIndexResponse:
         self.catalogs.check_enabled(REBUILDS_LEVEL)
         level = self._context.topology_store.topology.feature_level
@@ -211,11 +220,12 @@ class IndexService:
                     raise error_for(Reason.CHANGE_REFUSED, f"another request has changed index {request.name!r}")
                 return pb2.RebuildIndexResponse(index=index)
             sent = changed_definition(current, request)
-            wanted = new_definition(sent, level, max(rules_max, current.rules))  # an index never loses its positions
+            new_rules_max = rebuild_rules_max(request, definition_of(current), rules_max)
+            wanted = new_definition(sent, level, new_rules_max)
             check_reads_all(user, wanted.prefix)
             check_may_constrain(user, wanted.prefix)
             if successor is not None and not successor.has_failed:
-                if asks_for_successor(sent, definition_of(successor)):
+                if asks_for_successor(sent, definition_of(successor), new_rules_max):
                     return pb2.RebuildIndexResponse(index=index)
                 message = f"index {request.name!r} is being rebuilt with another definition: wait, or cancel that"
                 raise error_for(Reason.CHANGE_REFUSED, message)

@@ -61,7 +61,7 @@ def keeps_positions(old: IndexDefinition, new: IndexDefinition) -> bool:
     """Whether pages that begin in the old index and end in the new one find each record that both have."""
     if old.rules != new.rules and (old.may_share_arrays or old.has_positions):  # they read arrays differently
         return False
-    return (old.prefix, old.fields, old.filter) == (new.prefix, new.fields, new.filter)
+    return (old.prefix, old.fields, old.descending, old.filter) == (new.prefix, new.fields, new.descending, new.filter)
 
 
 def complete_successors(catalog: Catalog, outlines: Collection[Outline]) -> list[CatalogEntry]:

@@ -179,8 +179,11 @@ class Dispatcher:
         """Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients."""
         assert method.for_unnamed is not None
         handler = self.handlers[method]
-        is_earlier = isinstance(request, bytes) and caller.is_earlier_client
-        return partial(method.for_unnamed, handler) if is_earlier else handler
+        if not isinstance(request, bytes):
+            return handler
+        if method.for_0_4 is not None and caller.release == "0.4.0":
+            return partial(method.for_0_4, handler)
+        return partial(method.for_unnamed, handler) if caller.is_earlier_client else handler
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]

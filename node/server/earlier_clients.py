@@ -1,11 +1,11 @@
-"""Serves Ringhold's own clients that name no release in the terms of 0.3.0, the last one that did not.
+"""Serves Ringhold's earlier clients in their own terms. One that names no release is treated as 0.3.0.
 
 Such a client fails at what it does not know, or misreads it. See docs/reference/grpc.md, "Releases of clients".
 """
 
 from typing import Any
 
-from ...api._internal.indexes.index_definitions import LATEST_RULES, IndexDefinition
+from ...api._internal.indexes.index_definitions import LATEST_RULES, POSITION_RULES, IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
@@ -35,6 +35,11 @@ async def declare(handler: Handler, *arguments: object) -> Any:
     return response
 
 
+async def declare_without_signs(handler: Handler, *arguments: object) -> Any:
+    """To a client of 0.4.0, "-x" is the name of a field."""
+    return await handler(*arguments, rules_max=POSITION_RULES)
+
+
 async def list_definitions(handler: Handler, *arguments: object) -> Any:
     response = await handler(*arguments)
     for index in response.indexes:
@@ -43,7 +48,7 @@ async def list_definitions(handler: Handler, *arguments: object) -> Any:
 
 
 def _show_known_rules(index: indexes_pb2.DeclaredIndex) -> None:
-    """The later rules only add entries for positions in arrays, of which a model of 0.3.0 has none."""
+    """The later rules only concern positions in arrays and descending fields. A model of 0.3.0 has neither."""
     index.definition.rules = min(index.definition.rules, RULES_MAX)
     if index.HasField("successor"):
         _show_known_rules(index.successor)

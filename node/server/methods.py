@@ -107,6 +107,8 @@ class Method(AccessPolicy):
     """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
     for_unnamed: Callable[..., Any] | None = None
     """Serves a client that names no release, in the terms of 0.3.0. It gets the handler, and then its arguments."""
+    for_0_4: Callable[..., Any] | None = None
+    """The same for a client of 0.4.0. It requires `for_unnamed`."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
@@ -237,14 +239,14 @@ METHODS: Final = {method.name: method for method in (
 
     Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
            kind="change", check=rights.check_index_creation, lane="queries", for_unnamed=earlier_clients.declare,
-           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+           for_0_4=earlier_clients.declare_without_signs, long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/ListDefinitions", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
            check=anybody, takes_user=True, lane="queries", for_unnamed=earlier_clients.list_definitions),
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=rights.check_index_drop, lane="queries"),
     Method(f"{INDEXES}/RebuildIndex", indexes_pb2.RebuildIndexRequest, lambda node: node.indexes.rebuild,
            kind="change", check=rights.check_index_rebuild, lane="queries", for_unnamed=earlier_clients.declare,
-           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+           for_0_4=earlier_clients.declare_without_signs, long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/CancelRebuild", indexes_pb2.CancelRebuildRequest, lambda node: node.indexes.cancel_rebuild,
            kind="change", check=rights.check_index_rebuild, lane="queries"),
 

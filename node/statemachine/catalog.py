@@ -83,7 +83,7 @@ def entry_of(definition: IndexDefinition, index_id: int) -> CatalogEntry:
         id=index_id,
         name=definition.name,
         prefix=definition.prefix,
-        fields=map(str, definition.fields),
+        fields=definition.field_texts,
         is_unique=definition.unique,
         rules=0 if definition.rules == FIRST_RULES else definition.rules,
         filter=definition.filter_text,

@@ -142,7 +142,7 @@ async def test_the_limit_is_the_same_for_any_number_of_nodes_and_names_the_index
         with pytest.raises(InvalidRequest, match=r"at most 10 records.*--field g --field n$") as refused:
             await keys_of(query())
         assert (refused.value.reason, refused.value.details["fields"]) == ("INDEX_NEEDED", '["g", "n"]')
-        with pytest.raises(InvalidRequest, match="narrow the filter"):
+        with pytest.raises(InvalidRequest, match="--field g --field a --field -n"):
             await keys_of(query(order_by=["a", "-n"]))
 
 

@@ -6,6 +6,7 @@ import sqlite3
 from collections import Counter
 from contextlib import closing
 from functools import partial
+from operator import add
 from random import Random
 
 import pytest
@@ -28,6 +29,10 @@ VALUES = {"a": ["x", "xy", "y", ""], "b": [-1, 0, 2, 10], "c.d": [1, 2, 3], "e:n
 
 def column(field):
     return f"f{list(VALUES).index(field)}"
+
+
+def sort_term(sign, field):
+    return f"{column(field)} desc" if sign else column(field)
 
 
 def entries(fields):
@@ -142,6 +147,7 @@ async def test_queries_agree_with_sqlite(seed, monkeypatch):
     if seed % 2:  # pages also end early
         monkeypatch.setattr(simulated_cluster, "Limits", partial(Limits, page_examined_max=8))
     indexes = {f"i{size}": rng.sample(list(VALUES), size) for size in (1, 2, 3)}
+    signs = {name: [rng.choice(("", "-")) for _ in fields] for name, fields in indexes.items()}
     with closing(sqlite3.connect(":memory:")) as database:
         database.execute("create table records (key, value)")
         async with cluster() as made:
@@ -150,7 +156,8 @@ async def test_queries_agree_with_sqlite(seed, monkeypatch):
                 database.execute("insert into records values (?, ?)", (key, value))
                 await put(made.node(0), key.encode(), value.encode())
             for name, fields in indexes.items():
-                while await create(made.node(0), name, fields) == indexes_pb2.INDEX_STATE_BUILDING:
+                signed = list(map(add, signs[name], fields))
+                while await create(made.node(0), name, signed) == indexes_pb2.INDEX_STATE_BUILDING:
                     await pass_time(0.2)
             for turn in range(40):
                 node, (name, other) = made.node(rng.randrange(3)), rng.sample(list(indexes), 2)
@@ -159,8 +166,9 @@ async def test_queries_agree_with_sqlite(seed, monkeypatch):
                 sql += f" and key in (select key from {entries(indexes[other])} where {further})" if where else ""
                 sql += " and key like '{1}%'" if tag else ""
                 columns = ", ".join(map(column, indexes[name]))
+                order = ", ".join(map(sort_term, signs[name], indexes[name]))
                 rows = database.execute(
-                    f"select key, {columns} from {entries(indexes[name])} where {sql} order by {columns}, key"
+                    f"select key, {columns} from {entries(indexes[name])} where {sql} order by {order}, key"
                 ).fetchall()
                 request = query_request(name, selected, None, None, None, where, tag)
                 await check_matches(node, request, database, rows, rng)

@@ -4,12 +4,12 @@ The limits are no settings, because all nodes must derive the same entries from 
 """
 
 import re
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Container, Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from math import ceil
 from typing import TYPE_CHECKING, Self
 
-from ....ring.feature_levels import LATEST_RULES_LEVEL, VALUES_LEVEL
+from ....ring.feature_levels import DESCENDING_LEVEL, LATEST_RULES_LEVEL, VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
 from .index_fields import IndexField, invalid_definition
 
@@ -35,6 +35,11 @@ POSITION_RULES = 3
 
 Only an index with such a path gets them, so that all others need no rebuild, and version 0.3.0 can restore them.
 """
+SIGNED_RULES = 4
+"""As POSITION_RULES, but a field may begin with "-" for descending or "+" for ascending. They need DESCENDING_LEVEL.
+
+Under earlier rules the sign is part of the field's name. Only an index with a descending field gets these rules.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +58,8 @@ class IndexDefinition:
     stored_suffix: str = ""
     """What follows the name in the entries of an index that a rebuild has made. Only nodes know it."""
     filter: "Filter | None" = None
+    descending: frozenset[int] = frozenset()
+    """The positions of the descending fields."""
     places: int = field(init=False, compare=False, repr=False)
     """As how many of the DEFINITIONS_MAX the index counts."""
 
@@ -74,8 +81,9 @@ class IndexDefinition:
             raise invalid_definition(f"an index has 1 to {FIELDS_MAX} fields")
         if len(set(self.fields)) < len(self.fields):
             raise invalid_definition(f"index {format_key(self.name.encode())} has a field twice")
-        if not FIRST_RULES <= self.rules <= POSITION_RULES:
-            raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {POSITION_RULES} of indexes")
+        if not FIRST_RULES <= self.rules <= SIGNED_RULES:
+            raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {SIGNED_RULES} of indexes")
+        assert self.rules >= SIGNED_RULES or not self.descending, "earlier rules have no notation for a direction"
         if self.rules == FIRST_RULES and self.needs_latest_rules:
             features = "filters, caseless fields, defaults, earlier names, zones and escapes"
             raise invalid_definition(f"{features} need the rules {LATEST_RULES}")
@@ -92,7 +100,25 @@ class IndexDefinition:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        return self.filter_text, *map(str, self.fields)
+        return self.filter_text, *self.field_texts
+
+    @property
+    def field_texts(self) -> tuple[str, ...]:
+        """The fields as `parse` reads them under the rules of this index."""
+        if self.rules < SIGNED_RULES:
+            return tuple(map(str, self.fields))
+        return signed_texts(self.fields, self.descending)
+
+    def has_signed_name_among(self, requested: Sequence[str]) -> bool:
+        """Whether a request repeats a field such as "-x", whose sign this index reads as part of the name."""
+        if self.rules >= SIGNED_RULES:
+            return False
+        names = {text.partition(":")[0] for text in self.field_texts if needs_sign(text)}
+        return any(text.partition(":")[0] in names for text in requested[:FIELDS_MAX])
+
+    def of_one_field(self, place: int) -> Self:
+        """An ascending index on all records that reads one field exactly as this index does."""
+        return replace(self, prefix=b"", fields=(self.fields[place],), filter=None, descending=frozenset())
 
     @property
     def has_named_zone(self) -> bool:
@@ -127,11 +153,42 @@ class IndexDefinition:
     ) -> Self:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
-        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules, filter=index_filter(filter_text))
+        descending: frozenset[int] = frozenset()
+        if rules >= SIGNED_RULES:
+            descending = frozenset(place for place, text in enumerate(texts) if text.startswith("-"))
+            texts = list(map(without_sign, texts))
+        parsed = tuple(map(IndexField.parse, texts))
+        return cls(name, prefix, parsed, unique, rules, filter=index_filter(filter_text), descending=descending)
+
+
+def without_sign(text: str) -> str:
+    return text[1:] if text.startswith(("-", "+")) else text
+
+
+def needs_sign(text: str) -> bool:
+    """Whether a field is descending, or escapes a sign in its name. Then all fields of a request may have signs.
+
+    >>> [needs_sign(each) for each in ("-a", "+-a", "++1", "+1", "a")]
+    [True, True, True, False, False]
+    """
+    return text.startswith(("-", "+-", "++"))
+
+
+def signed_texts(fields: Iterable[IndexField], descending: Container[int]) -> tuple[str, ...]:
+    """The fields in the notation of SIGNED_RULES, with a "+" only before a name that begins with a sign."""
+    texts = []
+    for place, text in enumerate(map(str, fields)):
+        if place in descending:
+            texts.append(f"-{text}")
+        else:
+            texts.append(text if text == without_sign(text) else f"+{text}")
+    return tuple(texts)
 
 
 def level_of_rules(rules: int) -> int:
     """The feature level that rules after the first need."""
+    if rules == SIGNED_RULES:
+        return DESCENDING_LEVEL
     return VALUES_LEVEL if rules == POSITION_RULES else LATEST_RULES_LEVEL
 
 

@@ -4,7 +4,6 @@ The entries that a version of the rules gives must never change, because they ar
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from functools import lru_cache
 
 import msgspec
@@ -16,7 +15,7 @@ from ..slicing import Sliced, finished
 from .field_values import VALUE_WORK_BYTES, IndexPaths, MemberReader, NotIndexable, PathWalk, Row
 from .index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
 from .index_fields import invalid_definition
-from .index_values import join_fields
+from .index_values import join_fields, with_directions
 from .prefix_table import PrefixTable
 
 __all__ = ["Deriver", "NotIndexable", "check_defaults", "check_total", "deriver_of"]
@@ -155,10 +154,10 @@ def check_total(name: str, entries: Sequence[tuple[str, bytes]]) -> None:
 
 def check_defaults(definition: IndexDefinition) -> None:
     """Raises InvalidRequest if the index would refuse the records for which a default counts."""
-    for field in definition.fields:
+    for place, field in enumerate(definition.fields):
         if not field.has_substitutes:
             continue
-        deriver = Deriver([replace(definition, prefix=b"", fields=(field,), filter=None)])
+        deriver = Deriver([definition.of_one_field(place)])
         for depth in range(len(field.steps)):
             lacking: dict[str, object] = {}
             for step in reversed(field.steps[:depth]):
@@ -180,7 +179,8 @@ def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
     for row in rows:
         if row[0] is None:
             continue
-        value = join_fields(row) if len(row) > 1 else row[0]
+        stored = with_directions(row, definition.descending) if definition.descending else row
+        value = join_fields(stored) if len(stored) > 1 else stored[0] or b""
         if len(value) > VALUE_BYTES_MAX:
             raise paths.refusal(
                 range(len(row)), f"a value has {len(value)} bytes, at most {VALUE_BYTES_MAX} are allowed"

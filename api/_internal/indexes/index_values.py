@@ -9,9 +9,12 @@ such as hashes, can confuse the two.
 
 A tuple is the value of an index with several fields. Each field is escaped and terminated, so that tuples sort by
 field, and those with equal leading fields have a common prefix of bytes.
+
+A descending index field stores `descending_value(value)` in place of the value. That is an ordinary index value with
+its own tag, so code that splits, compares or merges entries does not need to know the directions.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import IntEnum
@@ -47,6 +50,11 @@ TYPED_START = b"\xf8"
 
 COMPOUND = b"\xfd"
 """The tag of a tuple."""
+
+DESCENDING = b"\xfe"
+"""The tag of a value in a descending field. It sorts after every other value."""
+
+INVERTED_BYTES = bytes(range(255, -1, -1))
 
 NULL_FIELD, FIELD_END, ESCAPED_ZERO = b"\x00\x00", b"\x00\x01", b"\x00\xff"
 
@@ -137,6 +145,58 @@ def split_fields(encoded: bytes) -> list[bytes | None]:
     return fields
 
 
+def descending_value(value: bytes | None) -> bytes:
+    r"""Encodes a value so that larger values sort first, and null last.
+
+    The value is terminated before it is inverted. Otherwise "a" would still sort before "ab".
+
+    >>> sorted([None, b"", b"a", b"a\x00", b"ab"], key=descending_value)
+    [b'ab', b'a\x00', b'a', b'', None]
+    """
+    terminated = NULL_FIELD if value is None else value.replace(b"\x00", ESCAPED_ZERO) + FIELD_END
+    return DESCENDING + terminated.translate(INVERTED_BYTES)
+
+
+def ascending_value(stored: bytes | None) -> bytes | None:
+    """The inverse of `descending_value`. Returns any other value unchanged."""
+    if stored is None or not stored.startswith(DESCENDING):
+        return stored
+    terminated = stored[len(DESCENDING) :].translate(INVERTED_BYTES)
+    value = None if terminated == NULL_FIELD else terminated.removesuffix(FIELD_END).replace(ESCAPED_ZERO, b"\x00")
+    return value if descending_value(value) == stored else stored
+
+
+def descending_range(start: bytes | None, end: bytes | None) -> tuple[bytes, bytes]:
+    """The range in which a descending field stores the values with start <= value < end. It never includes null."""
+    last = descending_value(start or b"")
+    if end is None:
+        first = DESCENDING
+    elif end == (start or b"") + b"\x00":  # a single value must remain recognizable as one
+        first = last
+    else:
+        first = descending_value(end) + b"\x00"
+    return first, last + b"\x00"
+
+
+def with_directions(values: Iterable[bytes | None], descending: Container[int]) -> list[bytes | None]:
+    """The leading fields of an entry as they are stored. `descending` has the positions of the descending fields."""
+    return [descending_value(value) if place in descending else value for place, value in enumerate(values)]
+
+
+def without_directions(stored: bytes) -> bytes:
+    """The value that an index entry would have if all its fields were ascending."""
+    if DESCENDING not in stored:
+        return stored
+    if not stored.startswith(COMPOUND):
+        value = ascending_value(stored)
+        return stored if value is None else value
+    try:
+        fields = list(map(ascending_value, split_fields(stored)))
+    except ValueError:  # binary data
+        return stored
+    return stored if fields[0] is None else join_fields(fields)
+
+
 def encode_index_range(start: IndexValue | None, end: IndexValue | None) -> tuple[bytes | None, bytes | None]:
     """Encodes the bounds of a range, which has only values of their type. Between bytes it has all values.
 
@@ -169,6 +229,7 @@ def decode_index_value(encoded: bytes) -> IndexValue | CompoundValue:
     >>> decode_index_value(bytes.fromhex("f9 c0 02 19 99"))
     Decimal('19.99')
     """
+    encoded = without_directions(encoded)
     if not encoded.startswith(COMPOUND):
         return decode_field(encoded)
     try:

@@ -14,11 +14,9 @@ from .field_values import ENTRIES_MAX, VALUE_WORK_BYTES, IndexPaths, MemberReade
 from .index_definitions import POSITION_RULES, IndexDefinition
 from .index_derivation import VALUE_BYTES_MAX
 from .index_fields import IndexField
-from .index_values import COMPOUND, join_fields
+from .index_values import COMPOUND, INVERTED_BYTES, join_fields
 
 ORDERS_CACHED_MAX = 64
-
-_INVERSE = bytes(range(255, -1, -1))
 
 
 class _SortPaths(IndexPaths):
@@ -81,7 +79,7 @@ class SortValues:
             return join_fields(row)
         parts = [join_fields([field])[len(COMPOUND) :] for field in row]
         for place in self._inverted:
-            parts[place] = parts[place].translate(_INVERSE)
+            parts[place] = parts[place].translate(INVERTED_BYTES)
         return COMPOUND + b"".join(parts)
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from ...errors import RingholdError
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
-from ..index_hints import note_unknown_fields
+from ..index_hints import note_unknown_fields, warnings_as_notes
 from ..options import ClientOptions, as_bytes
 from ..output import count_text
 from ..views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
@@ -35,6 +35,7 @@ index = app.group(
     "ringhold index create by_city --prefix user/ --field address.city",
     "ringhold index create by_customer --prefix order/ --field customer --field created:datetime --wait",
     "ringhold index create by_email --prefix user/ --field email --unique --wait",
+    "ringhold index create next --prefix job/ --field state --field -priority --field due:datetime",
     """ringhold index create by_login --field login:caseless --unique --filter '{"deleted": false}'""",
 )
 def create_index(
@@ -46,7 +47,7 @@ def create_index(
             "--field PATH[:TYPE]",
             "The field to index. Repeat it for a compound index. TYPE converts strings: datetime, date, uuid, "
             "number, or caseless (case-insensitive). Options may follow: :default=JSON, :was=EARLIER_NAME, "
-            ":zone=UTC.",
+            ":zone=UTC. A leading - makes the field descending.",
         ),
     ],
     prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",
@@ -63,10 +64,11 @@ def create_index(
     build fails, and Ctrl-C stops only the waiting.
     """
     with options.connect() as client:
-        created = client.create_index(
-            name, prefix=as_bytes(prefix), fields=fields, unique=unique, filter=filter, wait=False
-        )
-        note_unknown_fields(client, created.prefix, created.fields)
+        with warnings_as_notes():
+            created = client.create_index(
+                name, prefix=as_bytes(prefix), fields=fields, unique=unique, filter=filter, wait=False
+            )
+        note_unknown_fields(client, created)
         ended = wait_for_end(client, created) if wait and created.state not in ("READY", "FAILED") else created
     if ended is None or ended.state == "DROPPING":
         raise CommandFailed(f"index {name} was dropped during its build")
@@ -130,11 +132,12 @@ def rebuild_index(
             options.show(cancelled_view(name))
             return
         new_prefix = None if prefix is None else as_bytes(prefix)
-        begun = client.rebuild_index(
-            name, fields=fields or None, prefix=new_prefix, unique=unique, filter=filter, wait=False
-        )
+        with warnings_as_notes():
+            begun = client.rebuild_index(
+                name, fields=fields or None, prefix=new_prefix, unique=unique, filter=filter, wait=False
+            )
         if fields:
-            note_unknown_fields(client, (begun.successor or begun).prefix, fields)
+            note_unknown_fields(client, begun.successor or begun)
         ended = wait_for_switch(client, begun) if wait else begun
     options.show(rebuilt_view(ended))
     if ended.successor is not None and ended.successor.state == "FAILED":

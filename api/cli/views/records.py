@@ -7,7 +7,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ..._internal.documents.json_forms import found_value_json, index_value_json, record_json
-from ..._internal.indexes.index_values import TYPED_START, encode_index_value
+from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
 from .. import deprecated
 from ..index_values import index_value_text
 from ..output import (
@@ -169,7 +169,8 @@ def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType"
 
 
 def match_json(match: "Match[Record | None]", *, is_compound: bool) -> Json:
-    value = found_value_json(match.index_value) if is_compound else index_value_json(match.index_value)
+    encoded = without_directions(match.index_value)
+    value = found_value_json(encoded) if is_compound else index_value_json(encoded)
     found = {"key": match.key, "index_value": value, **age_json(match)}
     return found if match.record is None else {**found, "record": record_fields(match.record)}
 

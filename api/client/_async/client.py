@@ -127,6 +127,7 @@ from .query_warnings import (
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
 from .sender import AsyncSender
+from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs
 from .transact import AsyncTransaction
 from .view import AsyncView
 from .watch import AsyncWatch, PresentPage
@@ -1060,7 +1061,8 @@ class AsyncClient:
     ) -> DeclaredIndex:
         """Declares an index on one to four `fields` of the JSON records under `prefix`.
 
-        * `fields`: field paths, each with an optional conversion, such as "created:datetime".
+        * `fields`: field paths, each with an optional conversion, such as "created:datetime". A leading "-", as in
+          "-priority", makes a field descending.
         * `unique`: makes a write raise DuplicateValue if it would give two records the same entry.
         * `filter`: creates a partial index. Lookups and uniqueness then cover only the matching records.
         * `rules`: the version of the rules for deriving entries. The default is the existing index's version, or the
@@ -1073,6 +1075,8 @@ class AsyncClient:
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
+        if rules is None:
+            await fit_signs_to_cluster(self._sender, request, timeout)
         if needs_later_rules(sent := requested_definition(request)):
             require_later_rules(await self._sender.bulk_read(TopologyRequest(), timeout))
         response = await self._sender.run(self._sender.core.repeatable_change(request, timeout))
@@ -1084,6 +1088,8 @@ class AsyncClient:
             raise not_built(name, index)
         self._sender.suspicions.note_index(name, sent.fields)
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
+        if rules is None:
+            await warn_of_ignored_signs(self, index)
         return index
 
     async def rebuild_index(
@@ -1107,11 +1113,13 @@ class AsyncClient:
         """
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
+        await fit_signs_to_cluster(self._sender, request, timeout)
         response = await self._sender.run(self._sender.core.repeatable_change(request, timeout))
         begun = declared_index_of(response.index)
+        wanted = begun.successor or begun
+        await warn_of_ignored_signs(self, wanted)
         if not wait:
             return begun
-        wanted = begun.successor or begun
         index: DeclaredIndex | None = begun
         pauses = iter(PAUSES_S)
         while running_successor(index, wanted.id):

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
-from ..._internal.indexes.index_fields import IndexField
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -21,7 +20,7 @@ from ...errors import (
     format_key,
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
-from .._core.declared_indexes import DeclaredIndex, IndexListing, is_understood
+from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
 from .._core.hints import warn_program
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, misplacement
@@ -104,7 +103,7 @@ class AsyncCollectionIndexes:
         """An index that is listed keeps its definition, which `check_definition` has accepted."""
         name = index.definition.name
         found = listing.indexes.get(name)
-        fields = found.fields if found and found.state != "DROPPING" else index.fields_under(listing.latest_rules)
+        fields = found.fields if found and found.state != "DROPPING" else index.requested_fields(listing.latest_rules)
         # A subclass written for 0.2.0 lacks the parameter.
         partial: dict[str, Any] = {"filter": index.definition.filter_text} if index.definition.filter else {}
         try:
@@ -147,7 +146,7 @@ class AsyncCollectionIndexes:
         return [
             await self._client.rebuild_index(
                 each.definition.name,
-                fields=each.fields_under(LATEST_RULES),
+                fields=each.requested_fields(LATEST_RULES),
                 prefix=self._keys.indexed_prefix,
                 unique=each.definition.unique,
                 filter=each.definition.filter_text or {},
@@ -201,7 +200,7 @@ class AsyncCollectionIndexes:
         if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
             await self._with_recent(selection, timeout)
             for index in self._undeclared_among(self._sender.recent_indexes.indexes):
-                zones = [IndexField.parse(each).zone for each in index.fields]
+                zones = [each.zone for each in definition_of(index).fields]
                 pairs = zip(indexed_fields(model, index), zones, strict=True)
                 found += [(field, zone) for field, zone in pairs if field and zone and has_gaps(zone)]
         return [(field, zone) for field, zone in found if field.path in {each.path for each in times}]
@@ -213,9 +212,8 @@ class AsyncCollectionIndexes:
             return False  # the model's own indexes convert, and most queries need no listing
         await self._with_recent(selection, timeout)
         texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
-        return any(
-            not texts.isdisjoint(it.fields) for it in self._undeclared_among(self._sender.recent_indexes.indexes)
-        )
+        undeclared = self._undeclared_among(sender_of(self._client).recent_indexes.indexes)
+        return any(str(field) in texts for index in undeclared for field in definition_of(index).fields)
 
     async def planned(
         self,

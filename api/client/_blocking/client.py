@@ -129,6 +129,7 @@ from .query_warnings import (
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result, read_and_write
 from .sender import Sender
+from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs
 from .transact import Transaction
 from .view import View
 from .watch import PresentPage, Watch
@@ -1054,7 +1055,8 @@ class Client:
     ) -> DeclaredIndex:
         """Declares an index on one to four `fields` of the JSON records under `prefix`.
 
-        * `fields`: field paths, each with an optional conversion, such as "created:datetime".
+        * `fields`: field paths, each with an optional conversion, such as "created:datetime". A leading "-", as in
+          "-priority", makes a field descending.
         * `unique`: makes a write raise DuplicateValue if it would give two records the same entry.
         * `filter`: creates a partial index. Lookups and uniqueness then cover only the matching records.
         * `rules`: the version of the rules for deriving entries. The default is the existing index's version, or the
@@ -1067,6 +1069,8 @@ class Client:
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
+        if rules is None:
+            fit_signs_to_cluster(self._sender, request, timeout)
         if needs_later_rules(sent := requested_definition(request)):
             require_later_rules(self._sender.bulk_read(TopologyRequest(), timeout))
         response = self._sender.run(self._sender.core.repeatable_change(request, timeout))
@@ -1078,6 +1082,8 @@ class Client:
             raise not_built(name, index)
         self._sender.suspicions.note_index(name, sent.fields)
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
+        if rules is None:
+            warn_of_ignored_signs(self, index)
         return index
 
     def rebuild_index(
@@ -1101,11 +1107,13 @@ class Client:
         """
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
+        fit_signs_to_cluster(self._sender, request, timeout)
         response = self._sender.run(self._sender.core.repeatable_change(request, timeout))
         begun = declared_index_of(response.index)
+        wanted = begun.successor or begun
+        warn_of_ignored_signs(self, wanted)
         if not wait:
             return begun
-        wanted = begun.successor or begun
         index: DeclaredIndex | None = begun
         pauses = iter(PAUSES_S)
         while running_successor(index, wanted.id):

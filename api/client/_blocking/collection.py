@@ -801,7 +801,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
 
         def check_order(page: list[Any]) -> None:
-            warn_of_order(times, page, has_later=not options.get("descending") and bool(matches.next_page_token))
+            may_ascend = bool(self._indexes.named(name).definition.descending) or not options.get("descending")
+            warn_of_order(times, page, has_later=may_ascend and bool(matches.next_page_token))
 
         if times := ordering_times(self.model, self._indexes.named(name), query["value"]):
             matches._after_each_page(check_order)
@@ -835,9 +836,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
         def check_order(page: list[Any]) -> None:
             if times := self._indexes.times_of_order(selection, options.get("timeout")):
-                warn_of_order(
-                    times, page, has_later=not selection.order.is_descending and bool(results.next_page_token)
-                )
+                may_ascend = selection.order.is_mixed or not selection.order.is_descending
+                warn_of_order(times, page, has_later=may_ascend and bool(results.next_page_token))
 
         pages = PlannedPages(indexes=self._indexes, selection=selection, timeout=options.get("timeout"))
         results._sent_through(pages.fetch)

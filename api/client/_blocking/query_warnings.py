@@ -131,7 +131,8 @@ def explain_order(client: "Client", prefix: bytes, order_by: Sequence[str], matc
                 continue
             listed = sender_of(client).bulk_read(ListDefinitionsRequest(), PROBE_TIMEOUT_S)
             covering = [it.definition for it in listed.indexes if prefix.startswith(it.definition.prefix)]
-            if not any(it.startswith(f"{path}:number") for each in covering for it in each.fields):
+            converted = f"{path}:number", f"-{path}:number"
+            if not any(it.startswith(converted) for each in covering for it in each.fields):
                 warn_of_text_order(path, values)  # an order reads a field as its index does
 
 

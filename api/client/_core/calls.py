@@ -23,7 +23,7 @@ from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
-from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TouchRequest, TransactRequest
+from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, IndexClaims, ScanRequest, TouchRequest, TransactRequest
 from ...proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..operations import MutationRequest
 from ..results import Record
@@ -184,10 +184,10 @@ class CallContext:
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
     share_offer: ShareOffer = field(default_factory=ShareOffer)
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
-    claimed_indexes: dict[str, tuple[bytes, int]] = field(default_factory=dict)
-    """For each unique index that is looked up through claims: the start of its entries, and its number of fields."""
-    claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], bytes]] = field(default_factory=dict)
-    """The same for queries by criteria: the start of the entries, by the query's prefix and the index's paths."""
+    claimed_indexes: dict[str, IndexClaims] = field(default_factory=dict)
+    """The unique indexes that are looked up through claims, by name."""
+    claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], IndexClaims]] = field(default_factory=dict)
+    """The same for queries by criteria, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
 

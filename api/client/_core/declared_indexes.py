@@ -12,6 +12,7 @@ from ..._internal.indexes.index_definitions import (
     FIRST_RULES,
     LATEST_RULES,
     POSITION_RULES,
+    SIGNED_RULES,
     IndexDefinition,
     why_outdated,
 )
@@ -189,9 +190,9 @@ def create_request(
     )
     definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
     if checked.filter is None:
-        return indexes_pb2.CreateIndexRequest(definition=definition)
+        return indexes_pb2.CreateIndexRequest(definition=definition, rules_max=SIGNED_RULES)
     definition.filter = checked.filter_text
-    return indexes_pb2.CreateIndexRequest(partial_definition=definition)
+    return indexes_pb2.CreateIndexRequest(partial_definition=definition, rules_max=SIGNED_RULES)
 
 
 def canonical_filter(given: Filter | None) -> str | None:
@@ -225,6 +226,7 @@ def rebuild_request(
         texts = field_texts(fields)
         IndexDefinition.parse(name, request.prefix, texts)  # on the wire, an empty list would keep the fields
         request.fields.extend(texts)
+        request.rules_max = SIGNED_RULES
     if unique is not None:
         check_bool("unique", unique)
         request.unique = unique

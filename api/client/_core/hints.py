@@ -65,7 +65,7 @@ class Suspicions:
     def note_index(self, name: str, fields: Sequence[str]) -> None:
         if len(self._declared) < SUBJECTS_MAX:
             self._declared[name] = name
-            self._declared.setdefault(fields[0].partition(":")[0], name)
+            self._declared.setdefault(fields[0].partition(":")[0].removeprefix("-"), name)
 
     def meant_index(self, name: str) -> str | None:
         """Another declared index that a name resembles, once. Any other name may just have no explicit entries yet."""

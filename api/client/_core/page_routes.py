@@ -3,14 +3,14 @@
 Any node can answer any query, so a wrong choice costs a hop and never gives a wrong result.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
 from ..._internal.filters.conditions import And, Compare, OneOf, Or
 from ..._internal.filters.parsing import parse_filter
-from ..._internal.indexes.index_values import encode_index_value, join_fields
+from ..._internal.indexes.index_values import encode_index_value, join_fields, with_directions
 from ..._internal.values.comparisons import Operand, Operator
 from ..._internal.values.paths import Path, names_of
 from ..._internal.wire.claims import first_whole_values, key_of_claim
@@ -35,11 +35,24 @@ def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None
     if isinstance(request, queries_pb2.QueryRequest):
         return tag_of(request.criteria) or _claim_of(context, request)
     if isinstance(request, kv_pb2.GetByIndexRequest) and (claims := context.claimed_indexes.get(request.index)):
-        name, fields = claims
-        if (values := first_whole_values(request, fields)) is not None:
-            value = join_fields(values) if fields > 1 else values[0] or b""
-            return key_of_claim(name + escaped(value))
+        values = first_whole_values(request, claims.fields)
+        if values is not None:
+            return _claim_key(claims, values)
     return tagged_key(request)
+
+
+def _claim_key(claims: kv_pb2.IndexClaims, values: Sequence[bytes | None]) -> bytes:
+    if claims.descending:
+        values = with_directions(values, claims.descending)
+    value = join_fields(values) if len(values) > 1 else values[0] or b""
+    return key_of_claim(escaped(claims.name.encode()) + escaped(value))
+
+
+def _detached(claims: kv_pb2.IndexClaims) -> kv_pb2.IndexClaims:
+    """A copy, because a part of a message keeps the whole response in memory."""
+    copied = kv_pb2.IndexClaims()
+    copied.CopyFrom(claims)
+    return copied
 
 
 def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes | None:
@@ -48,13 +61,13 @@ def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes 
     if not known or request.consistency == kv_pb2.CONSISTENCY_STALE:
         return None
     given = equalities_in(request.criteria.filter)
-    for paths, name in list(known.items()):
+    for paths, claims in list(known.items()):
         if all(path in given for path in paths):
             try:
                 values = [None if given[path] is None else encode_index_value(given[path]) for path in paths]
             except InvalidRequest:  # no index has such a value
                 return None
-            return key_of_claim(name + escaped(join_fields(values) if len(paths) > 1 else values[0] or b""))
+            return _claim_key(claims, values)
     return None
 
 
@@ -82,10 +95,10 @@ def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria,
         if len(known) >= CLAIMED_INDEXES_MAX:
             known.clear()
         paths = tuple(map(names_of, response.claims.paths))
-        known.setdefault(criteria.prefix, {})[paths] = escaped(response.claims.name.encode())
+        known.setdefault(criteria.prefix, {})[paths] = _detached(response.claims)
     elif indexes := known.get(criteria.prefix):
         given = equalities_in(criteria.filter).keys()
-        known[criteria.prefix] = {paths: name for paths, name in list(indexes.items()) if not given >= set(paths)}
+        known[criteria.prefix] = {paths: each for paths, each in list(indexes.items()) if not given >= set(paths)}
 
 
 def observe_claims(context: CallContext, request: Message, response: Any) -> None:
@@ -98,8 +111,7 @@ def observe_claims(context: CallContext, request: Message, response: Any) -> Non
     if response.HasField("claims"):
         if len(known) >= CLAIMED_INDEXES_MAX:
             known.clear()
-        claims = response.claims
-        known[request.index] = escaped(claims.name.encode()), claims.fields
+        known[request.index] = _detached(response.claims)
     elif known:
         known.pop(request.index, None)
 

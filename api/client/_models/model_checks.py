@@ -281,7 +281,7 @@ def has_several_entries(definition: IndexDefinition, text: bytes) -> bool:
 
 
 def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:
-    deriver = deriver_of(replace(definition, prefix=b"", fields=(definition.fields[place],), filter=None))
+    deriver = deriver_of(definition.of_one_field(place))
     try:
         return {value for _, value in deriver.entries(b"", text)}
     except NotIndexable:

@@ -210,7 +210,8 @@ class FieldDescriptor:
         has_timestamps = getattr(self.within, "model_config", {}).get("ser_json_temporal", "iso8601") != "iso8601"
         self.has_timestamps = has_timestamps and any(issubclass(each, date) for each in self.classes)
         declared = getattr(model, "__indexes__", ())
-        self.zone: str | None = next((each.zone for each in declared if each.zone and self.path in each.fields), None)
+        zones = (each.zone for each in declared if each.zone and self.path in each._unsigned_fields)
+        self.zone: str | None = next(zones, None)
 
     def _enter(self, choices: Sequence[Sequence[ModelField]]) -> None:
         field = choices[-1][-1]

@@ -13,7 +13,16 @@ import msgspec
 
 from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
+from ..._internal.indexes.index_definitions import (
+    FIRST_RULES,
+    LATEST_RULES,
+    SIGNED_RULES,
+    IndexDefinition,
+    index_filter,
+    needs_sign,
+    signed_texts,
+    without_sign,
+)
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
 from ..._internal.values.paths import escaped_name, names_of
@@ -64,6 +73,8 @@ class Index:
     With `unique`, no two records of a collection can have the same values in these fields. `zone` is the time zone of
     naive datetimes, such as "UTC" or "+05:30". Append ":caseless" to a string field to ignore case and Unicode form. A
     `filter`, which uses the model's names and types, makes it a partial index of the matching records.
+
+    A leading "-" makes a field descending: `Index("next", "state", "-priority", "due")`.
     """
 
     name: str
@@ -81,6 +92,10 @@ class Index:
         object.__setattr__(self, "zone", None if zone is None else parse_zone(check_str("zone", zone)).text)
         object.__setattr__(self, "name", check_str("name", name))
         object.__setattr__(self, "fields", tuple(check_str("a field", each) for each in fields))
+
+    @property
+    def _unsigned_fields(self) -> list[str]:
+        return list(map(without_sign, self.fields))
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,16 +292,20 @@ class ModelIndex:
         self.filter = declared.filter
         self._earlier_filter_text = earlier_filter_text
         self._label = f"index {declared.name!r} of {model.__name__}"
-        paths = [each.removesuffix(CASELESS) for each in declared.fields]
+        paths = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
         try:
             self.fields = {
                 path: ModelIndexField(model=model, path=path, zone=declared.zone, is_caseless=path != text)
-                for path, text in zip(paths, declared.fields, strict=True)
+                for path, text in zip(paths, declared._unsigned_fields, strict=True)
             }
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
         fields = tuple(self.fields[path].stored for path in paths)
-        self.definition = IndexDefinition(name, prefix, fields, declared.unique, filter=index_filter(filter_text))
+        descending = frozenset(place for place, each in enumerate(declared.fields) if each.startswith("-"))
+        rules = SIGNED_RULES if descending else LATEST_RULES
+        self.definition = IndexDefinition(
+            name, prefix, fields, declared.unique, rules, filter=index_filter(filter_text), descending=descending
+        )
         if declared.zone and not any(field.zone for field in fields):
             raise ModelMismatch(
                 f"{self._label} has a zone, but no field of the type datetime; NaiveDatetime takes none"
@@ -295,12 +314,27 @@ class ModelIndex:
 
     def fields_under(self, rules: int) -> tuple[str, ...]:
         """Under the first rules they are those of version 0.2.0, whose programs may still run, and accept no others."""
+        if self.definition.descending:
+            return self.definition.field_texts
         return tuple(str(each.written if rules == FIRST_RULES else each.stored) for each in self.fields.values())
+
+    def requested_fields(self, rules: int) -> tuple[str, ...]:
+        """`fields_under` for a request, in which an alias such as "-x" must not look like a descending field."""
+        texts = self.fields_under(rules)
+        if self.definition.descending or not any(map(needs_sign, texts)):
+            return texts
+        return signed_texts(map(IndexField.parse, texts), descending=())
+
+    def _has_same_directions(self, found: DeclaredIndex) -> bool:
+        signed = found.fields if found.rules >= SIGNED_RULES else ()
+        return self.definition.descending == {place for place, each in enumerate(signed) if each.startswith("-")}
 
     def is_served_by(self, found: DeclaredIndex) -> bool:
         """Whether an existing index finds what the model writes. It may differ in what it makes of older records."""
         wanted = self.definition
         if not self._has_same_records(found) or len(found.fields) != len(wanted.fields):
+            return False
+        if not self._has_same_directions(found):
             return False
         return all(map(ModelIndexField.is_found_by, self.fields.values(), definition_of(found).fields))
 
@@ -324,7 +358,7 @@ class ModelIndex:
         """
         wanted = self.definition
         fields = self.fields_under(max(latest_rules, found.rules))
-        is_alike = self._has_same_records(found)
+        is_alike = self._has_same_records(found) and self._has_same_directions(found)
         if is_alike and [*map(by_name, found.fields)] == [*map(by_name, fields)]:
             warn_of_other_zones(found, wanted.texts, REBUILD)
             return
@@ -364,12 +398,12 @@ class ModelIndex:
                 f"index {found.name!r} has other transitions of a zone than {self._model.__name__} has on this "
                 f"machine, so other records could be deleted than are meant. First {REBUILD}",
             )
-        declared = [*map(by_name, self.fields_under(LATEST_RULES))]
-        for text in found.fields:
-            if by_name(text) not in declared and IndexField.parse(text).has_substitutes:
+        declared = [by_name(str(each)) for each in self.definition.fields]
+        for field in definition_of(found).fields:
+            if by_name(str(field)) not in declared and field.has_substitutes:
                 raise ChangeRefused(
                     Reason.CHANGE_REFUSED,
-                    f"index {found.name!r} has the field {text}, whose default or former names differ from "
+                    f"index {found.name!r} has the field {field}, whose default or former names differ from "
                     f"{self._model.__name__}, so other records could be deleted than are meant. First {REBUILD}",
                 )
 

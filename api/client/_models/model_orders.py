@@ -61,7 +61,8 @@ class ModelOrder:
                 warn_program(f"{field.label} is ordered as its serializer writes it, which may not be its own order")
             conversion = f":{field.order_conversion}" if field.order_conversion and not options else ""
             self.paths.append(path)
-            self.named.append(path + CASELESS if options == CASELESS else path)
+            named = path + CASELESS if options == CASELESS else path
+            self.named.append(f"-{named}" if self.is_mixed and self._directions[place] else named)
             self.sort_fields.append(sort_field(model, field, options))
             self.times += [field] if datetime in field.kinds else []
             self.unconverted.append(f"{sign or '+'}{field.stored}{options}")
@@ -136,7 +137,7 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
 
     An older record may lack a field with a computed default. The condition leaves it out, so it is the last resort.
     """
-    declared = [[it.partition(":")[0] for it in each.fields] for each in getattr(model, "__indexes__", ())]
+    declared = [[it.partition(":")[0] for it in each._unsigned_fields] for each in getattr(model, "__indexes__", ())]
     if not any(paths[0] == field.path for paths in declared) or not (operators := field.all_values()):
         return {}
     before = [paths[: paths.index(field.path)] or [field.path] for paths in declared if field.path in paths]

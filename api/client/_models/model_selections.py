@@ -15,10 +15,9 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
-from ..._internal.indexes.index_definitions import FIELDS_MAX
-from ..._internal.indexes.index_fields import IndexField
+from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
 from ...errors import InvalidRequest, format_key
-from .._core.declared_indexes import DeclaredIndex
+from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.hints import warn_program
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
@@ -369,7 +368,7 @@ def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None
 
 def warn_of_case(model: type, path: str, condition: Any) -> None:
     """`find` ignores the case there, and a unique index does, so a program expects the same of a filter."""
-    indexed = {field for each in getattr(model, "__indexes__", ()) for field in each.fields}
+    indexed = {field for each in getattr(model, "__indexes__", ()) for field in each._unsigned_fields}
     if path + CASELESS not in indexed or path in indexed:
         return
     operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
@@ -381,14 +380,14 @@ def warn_of_case(model: type, path: str, condition: Any) -> None:
 
 
 def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | None]:
-    paths = [[step.member_names[0] for step in IndexField.parse(each).steps] for each in index.fields]
+    paths = [[step.member_names[0] for step in each.steps] for each in definition_of(index).fields]
     return [descriptor_of_stored(model, each) for each in paths]
 
 
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
     """Of the indexes whose first field is `narrowed`."""
     for declared in getattr(model, "__indexes__", ()):
-        if (fields := [each.removesuffix(CASELESS) for each in declared.fields])[0] in narrowed:
+        if (fields := [each.removesuffix(CASELESS) for each in declared._unsigned_fields])[0] in narrowed:
             yield IndexedPaths(fields, possible_texts(model, declared.filter) if declared.filter else [])
     for index in undeclared:
         if (fields := [each.path if each else "" for each in indexed_fields(model, index)])[0] in narrowed:
@@ -479,11 +478,12 @@ class PlannedSelection:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
         ranges = [name for name, each in self._given.items() if has_operators(each) and ORDERS.keys() & set(each)]
         equal = [path for path, value in selected_values(self._given) if value is not None and not path.startswith("$")]
-        last = ([] if self.order.is_mixed else self.order.named) or ranges[:1]
-        fields = (*[path for path in dict.fromkeys(equal) if path not in last][: FIELDS_MAX - len(last)], *last)
+        last = self.order.named or ranges[:1]
+        equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
+        fields = (*equal[: FIELDS_MAX - len(last)], *last)
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
-        name = "_".join(["by", *(re.sub(r"\W+", "_", each) for each in fields)])
+        name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
 

@@ -58,7 +58,7 @@ def narrowed(
     allowed: dict[int, Values] = {}
     for place in places:
         if place >= fixed and (values := (yield from sole_values_at(definition, place, root))) is not None:
-            allowed[place] = values
+            allowed[place] = values.stored_in(definition, place)
     if fixed in allowed and len(ranges) * allowed[fixed].count <= max(RANGES_MAX, len(ranges)):
         spec = _with_ranges(spec, (yield from _cut(ranges, definition, fixed, allowed.pop(fixed))))
     if len(definition.fields) > 1 and (tests := _field_tests(allowed, source)):

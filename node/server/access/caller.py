@@ -34,6 +34,11 @@ class Caller(msgspec.Struct):
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
 
     @property
+    def release(self) -> str:
+        """The release that the client reports, or an empty string."""
+        return str(dict(self.headers).get(CLIENT_RELEASE_KEY, ""))
+
+    @property
     def is_earlier_client(self) -> bool:
         """Whether it looks like Ringhold's own client up to 0.3.0, which named its cluster but not its release.
 

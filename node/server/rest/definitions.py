@@ -9,7 +9,7 @@ from msgspec import Meta, Raw, field
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
 from ....api._internal.filters.parsing import invalid_filter
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
 from ....api.client._core.declared_indexes import declared_index_of, outdated_text
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
@@ -26,8 +26,8 @@ STATE_NAMES: Final = {
 FilterJson: TypeAlias = Annotated[Raw, Meta(extra_json_schema={"type": "object"})]
 """Raw, so that no number passes a float."""
 Rules: TypeAlias = (
-    Annotated[int, Meta(ge=FIRST_RULES, le=POSITION_RULES)]
-    | Annotated[float, Meta(ge=FIRST_RULES, le=POSITION_RULES, multiple_of=1)]
+    Annotated[int, Meta(ge=FIRST_RULES, le=SIGNED_RULES)]
+    | Annotated[float, Meta(ge=FIRST_RULES, le=SIGNED_RULES, multiple_of=1)]
 )
 """In JSON Schema 1.0 is an integer, too."""
 
@@ -42,6 +42,7 @@ class DefinitionJson(models.RequestModel, kw_only=True):
     A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid`, `:number` or `:caseless`, and with the
     options `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. With a `filter`, the index has only the records that
     match it. If the index is `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
+    A leading `-`, as in `-priority`, makes a field descending.
     `rules` is the version of the indexing rules, which defaults to the existing index's version or the latest.
     """
 

@@ -70,12 +70,14 @@ class DeclaredIndex(_message.Message):
     def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., silent_partitions: _Optional[int] = ...) -> None: ...
 
 class CreateIndexRequest(_message.Message):
-    __slots__ = ("definition", "partial_definition")
+    __slots__ = ("definition", "partial_definition", "rules_max")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    RULES_MAX_FIELD_NUMBER: _ClassVar[int]
     definition: IndexDefinition
     partial_definition: IndexDefinition
-    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., partial_definition: _Optional[_Union[IndexDefinition, _Mapping]] = ...) -> None: ...
+    rules_max: int
+    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., partial_definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., rules_max: _Optional[int] = ...) -> None: ...
 
 class CreateIndexResponse(_message.Message):
     __slots__ = ("index",)
@@ -112,18 +114,20 @@ class DropIndexResponse(_message.Message):
     def __init__(self, existed: bool = ...) -> None: ...
 
 class RebuildIndexRequest(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique", "filter")
+    __slots__ = ("name", "prefix", "fields", "unique", "filter", "rules_max")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    RULES_MAX_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     unique: bool
     filter: str
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., filter: _Optional[str] = ...) -> None: ...
+    rules_max: int
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., filter: _Optional[str] = ..., rules_max: _Optional[int] = ...) -> None: ...
 
 class RebuildIndexResponse(_message.Message):
     __slots__ = ("index",)

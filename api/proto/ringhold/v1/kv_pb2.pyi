@@ -521,14 +521,16 @@ class GetByIndexResponse(_message.Message):
     def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
-    __slots__ = ("name", "fields", "paths")
+    __slots__ = ("name", "fields", "paths", "descending")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     PATHS_FIELD_NUMBER: _ClassVar[int]
+    DESCENDING_FIELD_NUMBER: _ClassVar[int]
     name: str
     fields: int
     paths: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ..., paths: _Optional[_Iterable[str]] = ...) -> None: ...
+    descending: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ..., paths: _Optional[_Iterable[str]] = ..., descending: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
     __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "indexes", "advice", "sorted_by", "skipped")

@@ -37,6 +37,8 @@ def may_be_joined(selection: Selection, asking: Asking) -> bool:
         return False
     if definition is not None and definition.fields[0].conversion is not None:  # values may share their entries
         return False
+    if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
+        return False
     is_enabled = asking.topology.feature_level >= SELECTION_LEVEL
     return is_enabled and bool(plan.spec.source.index) and asking.sees_all and not selection.has_tag
 

@@ -16,7 +16,7 @@ def explained(selection: Selection) -> kv_pb2.QueryExplanation:
     """The part that the plan tells."""
     plan = selection.plan
     explanation = kv_pb2.QueryExplanation(ranges=len(plan.spec.source.ranges) or 1, partitions=len(plan.groups))
-    explanation.fields.extend([abbreviated(str(each)) for each in plan.definition.fields] if plan.definition else ())
+    explanation.fields.extend(map(abbreviated, plan.definition.field_texts) if plan.definition else ())
     explanation.route = explanation.ROUTE_ONE_PARTITION if selection.has_tag else explanation.ROUTE_ALL_PARTITIONS
     return explanation
 

@@ -5,7 +5,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from .....api._internal.indexes.index_values import split_fields
+from .....api._internal.indexes.index_values import split_fields, without_directions
 from .....api._internal.keys import common_prefixes
 from .....api._internal.wire import page_token
 from .....api._internal.wire.claims import whole_values
@@ -55,6 +55,7 @@ async def index_page(
         if request.stored_format:
             response.claims.name = plan.spec.source.index
             response.claims.fields = fields
+            response.claims.descending.extend(sorted(plan.definition.descending) if plan.definition else ())
     hides_keys = False
     if user is not None and not user.allows(Right.READ):
         plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
@@ -84,7 +85,7 @@ async def index_page(
     if request.stored_format:
         fill_stored(response.stored, found.page.matches, with_records=request.with_records)
     else:
-        await fill_messages(partial(_add_matches, request, response), found.page.matches, plan)
+        await fill_messages(partial(_add_matches, request, plan, response), found.page.matches, plan)
     return response
 
 
@@ -105,13 +106,19 @@ def page_spec(
     return QuerySpec(source, limits, spec.test, Output(with_records, spec.result.fields))
 
 
+def _shown(value: bytes, plan: Plan) -> bytes:
+    """Callers get the same value whatever the directions of the fields. Only stored pairs reveal them."""
+    return without_directions(value) if plan.definition and plan.definition.descending else value
+
+
 def _add_matches(
-    request: kv_pb2.GetByIndexRequest, response: kv_pb2.GetByIndexResponse, matches: Sequence[Match]
+    request: kv_pb2.GetByIndexRequest, plan: Plan, response: kv_pb2.GetByIndexResponse, matches: Sequence[Match]
 ) -> None:
     add, with_records = response.matches.add, request.with_records
     for pair, row in matches:
         value, key = split_pair(pair)
-        match = add(key=key, index_value=value)  # in place: protobuf copies a message that is added to another
+        # In place: protobuf copies a message that is added to another.
+        match = add(key=key, index_value=_shown(value, plan))
         if with_records:
             fill_record(match.record, key, decode_row(row))
 
@@ -138,11 +145,12 @@ async def _count(
 
     def fill(values: Sequence[bytes]) -> None:
         for value in values:
+            shown = _shown(value, plan)
             response.value_counts.add(
-                value=split_fields(value)[-1] if is_one_field else value, count=found.values[value]
+                value=split_fields(shown)[-1] if is_one_field else shown, count=found.values[value]
             )
 
-    await fill_messages(fill, sorted(found.values), plan)
+    await fill_messages(fill, sorted(found.values, key=partial(_shown, plan=plan)), plan)
 
 
 def _within(selection: Selection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits) -> Selection:
@@ -184,7 +192,7 @@ async def _list_entries(
 
     def fill(some: Sequence[bytes]) -> None:
         entries = list(map(split_pair, some))
-        response.walked.values.extend([value for value, _ in entries])
+        response.walked.values.extend([_shown(value, selection.plan) for value, _ in entries])
         response.walked.keys.extend([key for _, key in entries])
 
     await fill_messages(fill, pairs, selection.plan)

@@ -4,7 +4,7 @@ A page token has the plan's choice, so a new index does not change the order of 
 *edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -20,6 +20,7 @@ from .....api._internal.wire.positions import (
     Cursor,
     criteria_checksum,
     edge_after,
+    is_descending,
     position_in,
     set_choice,
     token_of,
@@ -49,6 +50,7 @@ from .coalesced_lookups import may_be_joined
 from .counts import can_move, counts_pages
 from .explanations import explain_choice, explain_sort
 from .key_walk import is_walk
+from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
 from .partial_results import NO_SHARE
 from .pipeline import Pipeline
@@ -99,6 +101,12 @@ class QueryCall(msgspec.Struct, frozen=True):
     asking: Asking
     cursor: Cursor
     checksum: bytes
+
+    def is_mirrored(self, plan: Plan) -> bool:
+        """Whether the plan reads its pairs in the opposite direction from what the client expects."""
+        if plan.definition is None or not plan.definition.descending:
+            return False
+        return (plan.spec.source.descending ^ self.request.reversed) != is_descending(self.request)
 
 
 class QueryPages:
@@ -172,6 +180,7 @@ class QueryPages:
                 response.claims.MergeFrom(
                     kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
                 )
+                response.claims.descending.extend(sorted(access.definition.descending))
         if request.count_only:
             selection = await self._marked_if_covered(selection, planned, call.asking.topology)
             found = await self._count(call, selection, planned.choice, response)
@@ -239,8 +248,11 @@ class QueryPages:
         describe(response, found, plan, call.asking.topology, call.checksum)
         if cursor.skip:
             response.skipped = cursor.skip - skip
+        edge = edge_after(found.page, descending=spec.source.descending)
+        is_mirrored = call.is_mirrored(plan)
+        if is_mirrored:
+            began_at, edge = mirrored_edge(began_at), mirrored_edge(edge)
         if (began_at := began_at or cursor.edge) or found.page.more:
-            edge = edge_after(found.page, descending=spec.source.descending)
             onward = edge and token_of(
                 replace(first, edge=edge, is_backward=cursor.is_backward, skip=skip), call.checksum
             )
@@ -250,12 +262,11 @@ class QueryPages:
             response.next_page_token = back if cursor.is_backward else onward
             response.previous_page_token = onward if cursor.is_backward else back
         matches = found.page.matches[::-1] if cursor.is_backward else found.page.matches
-        if not (
-            spec.source.index or sort
-        ):  # so that a client needs not know the plan, a key counts as a pair without a value
-            matches = [(END + key, row) for key, row in matches]
-            if response.share.read_until:
-                response.share.read_until = END + response.share.read_until
+        if not (spec.source.index or sort):
+            # So that a client need not know the plan, a key counts as a pair without a value.
+            matches = _with_pairs(END.__add__, matches, response.share)
+        elif is_mirrored and call.request.stored_format:
+            matches = _with_pairs(mirrored_pair, matches, response.share)
         if call.request.stored_format:
             fill_stored(response.stored, matches, with_records=True)
         else:
@@ -278,19 +289,32 @@ class QueryPages:
         request, source = call.request, plan.spec.source
         limits = self._pipeline.coverage.limits
         descending = source.descending ^ request.reversed ^ call.cursor.is_backward
-        bounds = from_edge((sorting or source).bounds, call.cursor.edge, descending=descending)
-        if request.start_at:
-            pair = request.start_at if source.index or sorting else request.start_at.removeprefix(END)
+        edge, start_at, bytes_max = call.cursor.edge, request.start_at, plan.spec.limits.bytes_max
+        if call.is_mirrored(plan):
+            edge = stored_edge(edge)
+            start_at = start_at and stored_pair(start_at)
+            if request.stored_format:
+                bytes_max = max(1, bytes_max // GROWTH_MAX)
+        bounds = from_edge((sorting or source).bounds, edge, descending=descending)
+        if start_at:
+            pair = start_at if source.index or sorting else start_at.removeprefix(END)
             bounds = bounds_from(bounds, pair, descending=descending)
         limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
         if sorting is not None:
             sorting, bounds = replace(sorting, bounds=bounds), source.bounds
         return QuerySpec(
             source=replace(source, bounds=bounds, descending=descending),
-            limits=replace(plan.spec.limits, matches_max=limit),
+            limits=replace(plan.spec.limits, matches_max=limit, bytes_max=bytes_max),
             test=plan.spec.test,
             result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
         )
+
+
+def _with_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:
+    """Converts the positions of the matches, and in place the position at which the share ends."""
+    if share.read_until:
+        share.read_until = convert(share.read_until)
+    return [(convert(pair), row) for pair, row in matches]
 
 
 def _add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:

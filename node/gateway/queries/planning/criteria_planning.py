@@ -188,7 +188,7 @@ class CriteriaPlanning:
         unordered = wanted._replace(criteria=criteria, order=Order(descending=wanted.order.descending))
         source = yield from choose(unordered, catalog, unready)
         self._chosen = source
-        if isinstance(source, RingholdError) and not wanted.order.inverted:
+        if isinstance(source, RingholdError):
             self._chosen = without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
         sort = planned_sort(wanted.order, options, covering, self._limits, refusal)
@@ -224,7 +224,7 @@ class CriteriaPlanning:
             source=Source(
                 index=NO_INDEX,
                 bounds=keys_with_prefix(prefix),
-                descending=wanted.order.descending,
+                descending=wanted.order.descending != _is_mirrored(wanted.order, chosen),
                 outdated_from=outdated_from,
             ),
             limits=PageLimits(
@@ -248,6 +248,13 @@ class CriteriaPlanning:
         plan = Plan(selected_part(spec, chosen.access, prefix, chosen.ranges), groups, definition, declared)
         hides_keys = wanted.user is not None and not wanted.user.allows(Right.READ, definition.prefix)
         return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys, why)
+
+
+def _is_mirrored(order: Order, chosen: Choice | United | None) -> bool:
+    if chosen is None:
+        return False
+    known = chosen.known[0] if isinstance(chosen, United) else chosen.known
+    return order.is_mirrored_in(known.definition)
 
 
 def _united_plan(wanted: Wanted, united: United, spec: QuerySpec, groups: Sequence[int]) -> QueryPlan:

@@ -19,7 +19,14 @@ from .....api._internal.indexes.conversions import Conversion, convert_text, sta
 from .....api._internal.indexes.index_definitions import IndexDefinition
 from .....api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable
 from .....api._internal.indexes.index_fields import IndexField
-from .....api._internal.indexes.index_values import COMPOUND, TYPED_START, IndexValueType, encode_index_value
+from .....api._internal.indexes.index_values import (
+    COMPOUND,
+    TYPED_START,
+    IndexValueType,
+    descending_range,
+    descending_value,
+    encode_index_value,
+)
 from .....api._internal.indexes.time_zones import TimeZone
 from .....api._internal.keys import prefix_end
 from .....api._internal.values.comparisons import Operand, Operator
@@ -69,6 +76,16 @@ class Values(msgspec.Struct, frozen=True):
     @property
     def has_end(self) -> bool:
         return not self.spans or self.spans[-1][1] not in OPEN_ENDS
+
+    def stored_in(self, definition: IndexDefinition, place: int) -> "Values":
+        """These values as one field of an index stores them. In a descending field, null is the last stored value."""
+        if place not in definition.descending:
+            return self
+        spans = [descending_range(*span) for span in reversed(self.spans)]
+        if self.has_null:
+            null = descending_value(None)
+            spans.append((null, null + b"\x00"))
+        return Values(tuple(spans))
 
     def is_like(self, other: "Values") -> bool:
         """Whether an index serves both equally well."""

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from .....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix, paths_of
 from .....api._internal.filters.parsing import Filter
 from .....api._internal.indexes.conversions import Conversion
-from .....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
+from .....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition, signed_texts
 from .....api._internal.indexes.index_fields import IndexField, PathStep
 from .....api._internal.indexes.time_zones import abbreviated
 from .....api._internal.slicing import Sliced
@@ -19,7 +19,7 @@ from .....api.errors import InvalidRequest, Reason, format_key
 from .....ring.feature_levels import UNIONS_LEVEL
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
 from .index_choice import CONDITION_WORK_BYTES, Access, Order, has_own_filter, own_path
-from .index_obstacles import gap_before_order, named, obstacle_of
+from .index_obstacles import gap_before_order, named, obstacle_of, other_directions
 from .index_unions import UnionSearch, has_branches
 
 SUGGESTED_FROM_MAX = 16
@@ -58,29 +58,34 @@ class Advice(NamedTuple):
     reasons: list[str]
     fields: Sequence[IndexField] = ()
 
-    def creation(self, prefix: bytes) -> list[str]:
+    def field_texts(self, order: Order) -> tuple[str, ...]:
+        """The suggested fields end with the sort fields."""
+        return signed_texts(self.fields, order.descending_places(len(self.fields) - len(order.fields)))
+
+    def creation(self, query: Unserved) -> list[str]:
         """It comes last, so that no full stop is copied with it."""
-        return [f"To create an index: {_command(self.fields, prefix)}"] if self.fields else []
+        return [f"To create an index: {_command(self, query)}"] if self.fields else []
 
 
 def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
     order, prefix = query.order, query.prefix
     if order.fields:
-        problem = f"no index gives the order by {', '.join(map(str, order.fields))} for this filter"
+        fields = ", ".join(signed_texts(order.fields, order.descending_places()))
+        problem = f"no index gives the order by {fields} for this filter"
     else:
         problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
     advice = yield from _advice_for(query)
     scanning = [] if order.fields else ["To read them all, give allow_scan"]
     details = {}
     if advice.fields:
-        details["fields"] = abbreviated(json.dumps(list(map(str, advice.fields)), ensure_ascii=False))
-    message = ". ".join([problem, *advice.reasons, *scanning, *advice.creation(prefix)])
+        details["fields"] = abbreviated(json.dumps(advice.field_texts(order), ensure_ascii=False))
+    message = ". ".join([problem, *advice.reasons, *scanning, *advice.creation(query)])
     return InvalidRequest(Reason.INDEX_NEEDED, abbreviated(message), details)
 
 
 def why_scanned(query: Unserved) -> Sliced[str]:
     advice = yield from _advice_for(query)
-    return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query.prefix)])
+    return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query)])
 
 
 def _advice_for(query: Unserved) -> Sliced[Advice]:
@@ -115,7 +120,8 @@ def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
     root = replace(root, reads_positions=True)  # as a new index does
     fields = yield from _suggested_fields(root, order)
     paths = list(map(own_path, fields))
-    is_declared = any(list(map(own_path, each.fields))[: len(paths)] == paths for each in definitions)
+    alike = [each for each in definitions if list(map(own_path, each.fields))[: len(paths)] == paths]
+    is_declared = any(not other_directions(each, order) for each in alike)
     for definition in definitions:
         if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
             return Advice([obstacle], () if is_declared else fields)
@@ -148,7 +154,7 @@ def _mismatch(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
             has = f"as {field.conversion}" if field.conversion else "as it is stored"
             return f"{name} has {field.path} {has}, and the query reads it as {wanted.conversion}"
     if order.fields:
-        return (yield from gap_before_order(definition, root, order))
+        return other_directions(definition, order) or (yield from gap_before_order(definition, root, order))
     if own_path(first) in {root.base + path for part in root.parts for path in paths_of(part)}:
         if any(isinstance(part, Or) and own_path(first) in paths_of(part) for part in root.parts):
             return ""
@@ -227,11 +233,11 @@ def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
             yield IndexField(steps, operand.conversion, operand.zone if operand.conversion == "datetime" else None)
 
 
-def _command(fields: Sequence[IndexField], prefix: bytes) -> str:
-    name = re.sub(r"\W+", "_", "_".join(["by", *(each.path for each in fields)]), flags=re.ASCII)[:64]
-    text = prefix.partition(b"{")[0].decode(errors="replace")
+def _command(advice: Advice, query: Unserved) -> str:
+    name = re.sub(r"\W+", "_", "_".join(["by", *(each.path for each in advice.fields)]), flags=re.ASCII)[:64]
+    text = query.prefix.partition(b"{")[0].decode(errors="replace")
     words = ["--prefix", text] if text and text.isprintable() else []
-    words += [word for field in fields for word in ("--field", str(field))]
+    words += [word for field in advice.field_texts(query.order) for word in ("--field", field)]
     return shlex.join(["ringhold", "index", "create", name, *words])
 
 

@@ -43,16 +43,29 @@ class Order(NamedTuple):
     fields: tuple[IndexField, ...] = ()
     descending: bool = False
     inverted: frozenset[int] = frozenset()
-    """The places of the fields that run against the first. No index gives such an order."""
+    """The places of the fields that run against the first."""
 
     def place_in(self, definition: IndexDefinition) -> int | None:
-        """The number of fields that an index has before those of the order. None if it lacks them."""
-        if self.inverted:
-            return None
-        for place in range(len(definition.fields) - len(self.fields) + 1):
+        """The number of fields that an index has before those of the order. None if it lacks them.
+
+        An index can be read backwards, so the directions must either all match or all be opposite.
+        """
+        count = len(self.fields)
+        for place in range(len(definition.fields) - count + 1):
             if all(map(is_sorted_by, self.fields, definition.fields[place:])):
-                return place
+                directions = [place + each in definition.descending for each in range(count)]
+                if {each for each in range(count) if directions[each] != directions[0]} == self.inverted:
+                    return place
         return None
+
+    def is_mirrored_in(self, definition: IndexDefinition) -> bool:
+        """Whether the first sort field is descending in an index, so that a descending order reads it forwards."""
+        return bool(definition.descending and self.fields) and self.place_in(definition) in definition.descending
+
+    def descending_places(self, first: int = 0) -> frozenset[int]:
+        """The fields that must be descending in an index whose sort fields begin at `first`."""
+        places = range(len(self.fields) if self.inverted else 0)
+        return frozenset(first + place for place in places if self.descending != (place in self.inverted))
 
 
 NO_ORDER = Order()
@@ -103,6 +116,13 @@ class Access(NamedTuple):
     order_place: int = 0
 
     @property
+    def stored(self) -> Sequence[Values]:
+        """`selected` as the index stores it."""
+        if not self.definition.descending:
+            return self.selected
+        return [values.stored_in(self.definition, place) for place, values in enumerate(self.selected)]
+
+    @property
     def equalities(self) -> int:
         return sum(each.are_points for each in self.selected)
 
@@ -118,10 +138,10 @@ class Access(NamedTuple):
 
     @property
     def whole_value(self) -> list[bytes | None] | None:
-        """The value of each field, if all matches have the same entry."""
+        """The stored value of each field, if all matches have the same entry."""
         if not self.has_whole_values or any(each.count != 1 for each in self.selected):
             return None
-        return [each.points[0] for each in self.selected]
+        return [each.points[0] for each in self.stored]
 
     @property
     def merged_fields(self) -> int:
@@ -152,11 +172,12 @@ class Access(NamedTuple):
 
     def ranges(self) -> Iterator[Bounds]:
         """The selected pairs, in ascending order."""
-        *leading, last = self.selected
+        stored = self.stored
+        *leading, last = stored
         if len(self.definition.fields) == 1 or not (leading or last.are_points):
             return iter(bounds_of_field(last, is_compound=len(self.definition.fields) > 1))
         if last.are_points:
-            return (compound_bounds(values, None, None) for values in product(*(e.points for e in self.selected)))
+            return (compound_bounds(values, None, None) for values in product(*(e.points for e in stored)))
         combinations = product(*(each.points for each in leading))
         return (compound_bounds(values, *span) for values in combinations for span in last.spans)
 

@@ -22,7 +22,7 @@ def named(definition: IndexDefinition) -> str:
 def obstacle_of(definition: IndexDefinition, root: Scope, order: Order, prefix: bytes) -> Sliced[str]:
     """What stands between a query and an index that has its fields in their places. Empty for any other index."""
     name = named(definition)
-    rules = POSITION_RULES if definition.has_positions else definition.rules
+    rules = max(POSITION_RULES, definition.rules) if definition.has_positions else definition.rules
     whole = replace(definition, filter=None, rules=rules)
     if (yield from access_to(whole, root, order)) is None:
         return (yield from _too_many_values(whole, root, order)) or (yield from _shared_array(whole, root, order))
@@ -63,6 +63,16 @@ def _shared_array(definition: IndexDefinition, root: Scope, order: Order) -> Sli
         f"{named(definition)} has fields that may lie in one array, whose elements could each meet one condition: "
         f"put the conditions into one $elemMatch, or add {added}"
     )
+
+
+def other_directions(definition: IndexDefinition, order: Order) -> str:
+    """Explains that an index has the sort fields, but not their directions. Empty for any other index."""
+    if order.place_in(definition) is not None:
+        return ""
+    if Order(order.fields).place_in(replace(definition, descending=frozenset())) is None:
+        return ""
+    fields = ", ".join(definition.field_texts)
+    return f"{named(definition)} is sorted by {fields}, and provides only that order or its exact reverse"
 
 
 def gap_before_order(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:

@@ -52,6 +52,8 @@ class UnionSearch:
         self._candidates = candidates
         self._wanted = wanted
         self._order = order
+        self._is_mirrored = False
+        """Leaders read all branches in one direction, so their indexes must store the sort fields alike."""
         self._tries_left = PLANNED_BYTES_MAX // len(wanted.text)
         self.unserved: Condition | None = None
         """The first branch that no index has served, with the conditions beside it."""
@@ -65,6 +67,9 @@ class UnionSearch:
         if rival is not None and rival.definition.unique and rival.has_whole_values:
             return []  # only the claims find a unique value that moves (P19)
         union = yield from self._divided([], parts_of(self._wanted.root), rival)
+        if not union and any(map(self._order.is_mirrored_in, self._candidates)):
+            self._is_mirrored = True
+            union = yield from self._divided([], parts_of(self._wanted.root), rival)
         accesses = [each.access for each in union]
         if len({each.fields_of(self._order) for each in chain(accesses, [rival] if rival else [])}) > 1:
             self.obstacle = "The indexes of the branches of $or read the fields of the order in different ways"
@@ -99,6 +104,7 @@ class UnionSearch:
         names = {path[0] for path in paths_of(whole)}
         firsts = [each.fields[0].steps[0].member_names for each in self._candidates]
         positions = [position for position, first in enumerate(firsts) if not names.isdisjoint(first)]
+        positions = [it for it in positions if self._order.is_mirrored_in(self._candidates[it]) == self._is_mirrored]
         self._tries_left -= len(positions)
         if self._tries_left < 0:
             self.obstacle = "The filter is too large to look for an index for each branch of $or"

@@ -14,7 +14,10 @@ from .....api._internal.indexes.index_values import (
     COMPOUND,
     TYPED_START,
     IndexValueType,
+    ascending_value,
     decode_field,
+    descending_range,
+    descending_value,
     encode_index_value,
     join_fields,
     large_floats,
@@ -127,14 +130,14 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         return sorted(compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
     if choices:
         return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
-    if given and given[0].HasField("prefix"):
+    if given and given[0].HasField("prefix") and not (definition and definition.descending):
         return [keyspace.prefix_bounds(ranges[0][0] or b"")]
     return [keyspace.range_bounds(*each) for each in ranges]
 
 
 def _only_value(request: Selecting, definition: IndexDefinition) -> bytes | None:
     """The value, if one plain value is wanted of an index with one field. Then there are no choices to combine."""
-    if len(definition.fields) > 1 or request.floats:
+    if len(definition.fields) > 1 or definition.descending or request.floats:
         return None
     if request.HasField("equals"):
         value = request.equals
@@ -172,7 +175,8 @@ def _choices(
     """The stored values that each leading field may have, and the ranges of the next one."""
     fields: Sequence[IndexField | None] = definition.fields if definition else (None,)
     if len(given) > len(fields):
-        has = f"the fields {', '.join(map(str, fields))}" if definition else "one field, because it is not declared"
+        texts = ", ".join(definition.field_texts if definition else ())
+        has = f"the fields {texts}" if definition else "one field, because it is not declared"
         raise invalid(f"the query has {len(given)} fields, and index {format_key(name.encode())} has {has}")
     # Explicit entries have the exact value of a float. Derived ones have the digits of the JSON text.
     large = large_floats(floats) if definition else ()
@@ -180,15 +184,21 @@ def _choices(
     choices: list[list[bytes | None]] = []
     ranges: list[ValueRange] = [(None, None)]
     for place, (selection, field) in enumerate(zip(given, fields, strict=False)):
+        is_descending = definition is not None and place in definition.descending
         if selection.HasField("any_of"):
             values = [each.value if each.HasField("value") else None for each in selection.any_of.values]
+            if is_descending:  # the `index_value` of a match is a valid operand
+                values = list(map(ascending_value, values))
             if None in values and not place:
                 raise invalid("the first field of an index is never null: such records have no entry")
             _check_can_match(values, field)
             values += [in_json[each] for each in values if each in in_json]
-            choices.append([*{each for value in values for each in _meanings(value, field, infers, limits)}])
+            meanings = {each for value in values for each in _meanings(value, field, infers, limits)}
+            choices.append([descending_value(each) if is_descending else each for each in meanings])
         elif place == len(given) - 1 and selection.WhichOneof("kind"):
             ranges = [_with_floats(*each, in_json) for each in _value_ranges(selection, field, infers, limits)]
+            if is_descending and ranges != [(None, None)]:
+                ranges = [descending_range(*each) for each in reversed(ranges)]
         else:
             raise invalid("each field needs a selection, and only the last one can have a prefix or a range")
     check_combinations(prod(map(len, choices)) * len(ranges))
@@ -267,6 +277,8 @@ def _ranges_from(given: kv_pb2.Range, field: IndexField | None, infers: bool, li
     end = given.end if given.HasField("end") else None
     for bound in (start, end):
         limits.check_index_value(bound or b"")
+        if field and bound and ascending_value(stored := bound.removesuffix(b"\x00")) != stored:
+            raise invalid(f"a bound of the field {field} is a stored descending value: use `decoded_index_value`")
     _check_can_match([each for each in (start, end) if each and len(each) > 1], field)  # a bare tag is an open end
     start = start and _folded(start, field)
     end = end and _folded(end, field)

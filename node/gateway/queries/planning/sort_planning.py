@@ -20,8 +20,6 @@ from ....statemachine.query_spec import Sorting
 from .index_choice import Order, is_sorted_by
 from .plans import KnownIndex
 
-MIXED_ORDER = "no index gives an order that is both ascending and descending: narrow the filter, or use one direction"
-
 AS_WRITTEN = 0
 """In `read_by`: no index says how to read the field."""
 
@@ -76,8 +74,6 @@ def planned_sort(
         field = options.fields[place] if options.fields else known.get(chosen, written)
         fields.setdefault(field, place in order.inverted)
     inverted = frozenset(place for place, is_inverted in enumerate(fields.values()) if is_inverted)
-    if order.inverted:
-        refusal = error_for(Reason.INDEX_NEEDED, MIXED_ORDER)
     sorting = Sorting(tuple(fields), inverted, order.descending, limits.sort_examined_max)
     return PlannedSort(sorting, tuple(read_by), refusal if isinstance(refusal, RingholdError) else None)
 

@@ -1,0 +1,66 @@
+"""Keeps a field such as "-priority" from being misread: before feature level 5, its sign was part of its name."""
+
+import json
+import re
+from typing import TYPE_CHECKING
+
+from ....ring.feature_levels import DESCENDING_LEVEL
+from ..._internal.arguments import Duration
+from ..._internal.indexes.index_definitions import POSITION_RULES, SIGNED_RULES, needs_sign, without_sign
+from ..._internal.indexes.selections import requested_definition
+from ...errors import Reason, error_for
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ...proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, ListDefinitionsRequest, RebuildIndexRequest
+from .._core.declared_indexes import DeclaredIndex, definition_of, listing_of
+from .._core.earlier_nodes import HOW_TO_UPGRADE
+from .query_warnings import sample_values
+from .sender import AsyncSender
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+
+async def fit_signs_to_cluster(
+    sender: AsyncSender, request: CreateIndexRequest | RebuildIndexRequest, timeout: Duration | None
+) -> None:
+    """Rewrites a request for nodes that may not know signs. Raises Unsupported if it needs a descending field."""
+    sent = requested_definition(request) if isinstance(request, CreateIndexRequest) else request
+    if not any(map(needs_sign, sent.fields)):
+        return
+    level = (await sender.bulk_read(TopologyRequest(), timeout)).feature_level
+    if level >= DESCENDING_LEVEL:
+        return
+    request.rules_max = POSITION_RULES
+    listing = listing_of(await sender.bulk_read(ListDefinitionsRequest(name=sent.name, reads_filters=True), timeout))
+    existing = listing.indexes.get(sent.name)
+    if existing is not None and definition_of(existing).has_signed_name_among(sent.fields):
+        return
+    if descending := [each for each in sent.fields if each.startswith("-")]:
+        message = (
+            f"the descending field {descending[0]!r} needs feature level {DESCENDING_LEVEL}: {HOW_TO_UPGRADE}. "
+            f"If the minus is part of the field's name, write {'+' + descending[0]!r}"
+        )
+        details = {"needed_level": str(DESCENDING_LEVEL), "feature_level": str(level)}
+        raise error_for(Reason.FEATURE_NOT_ENABLED, message, details)
+    sent.fields[:] = list(map(without_sign, sent.fields))
+
+
+async def warn_of_ignored_signs(client: "AsyncClient", index: DeclaredIndex) -> None:
+    """Warns if an index reads a field named "-x", although the records suggest that "x" descending is meant."""
+    if index.rules >= SIGNED_RULES or not any(each.startswith("-") for each in index.fields):
+        return
+    from .._core.hints import warn_program
+
+    sample = await sample_values(client, index.prefix)
+    for path in (field.path for field in definition_of(index).fields):
+        if re.fullmatch(r"-\w[\w.]*", path) and _occurs(path[1:], sample) and not _occurs(path, sample):
+            warn_program(
+                f"index {index.name!r} reads a field named {path!r}, and is not sorted by {path[1:]!r}. "
+                "For a descending field, create an index with another name, or drop this one first"
+            )
+
+
+def _occurs(path: str, sample: list[bytes]) -> bool:
+    from ..._internal.filters.parsing import parse_filter  # a program without filters starts faster
+
+    return any(map(parse_filter(json.dumps({path: {"$exists": True}})).matches, sample))
