@@ -5,7 +5,6 @@ from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
-from ....api._internal.wire.addresses import is_loopback
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
@@ -20,16 +19,19 @@ from ...runtime.log_limit import LogRateLimit
 from .audited_text import audited_text
 from .authentication import Authentication, token_id
 from .caller import Caller
+from .local_callers import is_from_this_machine
 from .rate_limits import RateLimits
 from .reserved_names import ReservedNames, stand_in
 from .rights import AccessPolicy, denial_of
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
 
-NO_USERS = (
-    "this cluster has no users yet, so a node serves only its own machine. There, run: "
-    "ringhold user create root --role admin"
+FIRST_USER_ADVICE = (
+    "There, run `ringhold user create root --role admin --endpoints ADDRESS`, with the gRPC address that the node "
+    "listens on, and with --tls-ca-file if it uses TLS"
 )
+FIRST_USER_IS_LOCAL = f"the first user must be created on the machine of a node. {FIRST_USER_ADVICE}"
+NO_USERS = f"this cluster has no users yet, so a node serves only its own machine. {FIRST_USER_ADVICE}"
 
 RULES_OUTDATED = (
     "this node can't confirm that its access rules are current: it is cut off from the leader of the system group, "
@@ -84,7 +86,7 @@ class AccessControl:
             if not rules.users:
                 caller.permissions, caller.rules = None, rules
                 if method.can_create_users and not is_from_this_machine(caller.address()):
-                    raise error_for(Reason.NOT_LOCAL, "the first user must be created on the machine of a node")
+                    raise error_for(Reason.NOT_LOCAL, FIRST_USER_IS_LOCAL)
                 if self._needs_users and not is_from_this_machine(caller.address()):
                     raise error_for(Reason.NOT_LOCAL, NO_USERS)
             elif rules is not caller.rules or (caller.expires_at_ms and self._authentication.has_expired(caller)):
@@ -185,13 +187,3 @@ class AccessControl:
         figures = {"method": method.name, "user": user, "peer": peer, "reason": error.message, **counts}
         kind = f"{method.name} {user} {host_of(peer)} {error.reason}"
         self._refusals.log(self._audit, "request_refused", kind, self._clock.now(), **figures)
-
-
-def is_from_this_machine(peer: str) -> bool:
-    """Whether gRPC's name of a client has a loopback address.
-
-    >>> [is_from_this_machine(peer) for peer in ("ipv4:127.0.0.1:81", "ipv6:%5B::1%5D:81", "ipv4:10.0.0.1:81", "unix:")]
-    [True, True, False, False]
-    """
-    host = host_of(peer).strip("[]")
-    return is_loopback(host.removeprefix("::ffff:"))  # a socket for both IPv4 and IPv6 adds this to IPv4 addresses

@@ -241,7 +241,7 @@ def test_a_token_expires() -> None:
 
 @pytest.mark.parametrize(
     ("address", "is_allowed"),
-    [("ipv4:127.0.0.1:5000", True), ("ipv6:%5B::ffff:127.0.0.1%5D:5000", True), ("ipv4:10.0.0.1:5000", False)],
+    [("ipv4:127.0.0.1:5000", True), ("ipv6:%5B::ffff:127.0.0.1%5D:5000", True), ("ipv4:203.0.113.9:5000", False)],
 )
 def test_the_first_user_is_created_on_the_machine_of_a_node(address: str, is_allowed: bool) -> None:
     """Until then everything else is allowed to everybody. A stranger must not become the administrator."""
@@ -262,8 +262,8 @@ def test_other_machines_wait_for_the_first_user() -> None:
     for local in ("127.0.0.1", "::1"):
         authorize(access, "/metrics", None, plain_caller(address=local))
     with pytest.raises(Unavailable, match="ringhold user create root"):
-        authorize(access, "ringhold.v1.KV/Get", request, plain_caller())
-    for other in ("10.0.0.1", "::1:5"):
+        authorize(access, "ringhold.v1.KV/Get", request, plain_caller(address="ipv4:203.0.113.9:5000"))
+    for other in ("203.0.113.9", "::1:5"):
         with pytest.raises(Unavailable, match="no users yet"):
             authorize(access, "/metrics", None, plain_caller(address=other))
     with_users = access_control(RULES, needs_users=True)
