@@ -484,19 +484,25 @@ class RunningNode:
             case TopologyReplaced(topology):
                 self._apply_topology(topology)
             case DiskSpaceChanged(is_short):
-                reserve = self.disk_space.reserve
-                self._log(
-                    "disk_reserve_reached" if is_short else "disk_space_recovered",
-                    free_bytes=reserve.space.free_bytes,
-                    reusable_bytes=reserve.reusable_bytes,
-                    reserve_bytes=reserve.bytes,
-                )
+                self._log_disk_space()
                 self.replication.set_disk_full(is_short)
             case DiskRoomMeasured(room):
                 self.replication.set_disk_room(room)
             case TopologyWritten():
                 self.indexes.coordinator.wake()
                 self.rebalancing.wake()
+
+    def _log_disk_space(self) -> None:
+        reserve = self.disk_space.reserve
+        figures = {
+            "free_bytes": reserve.space.free_bytes,
+            "reusable_bytes": reserve.reusable_bytes,
+            "reserve_bytes": reserve.bytes,
+        }
+        if reserve.is_short:
+            self._parts.warn("disk_reserve_reached", **figures)
+        else:
+            self._log("disk_space_recovered", **figures)
 
     def _handle_disk_health(self, change: DiskHealthChanged) -> None:
         sync_ms, peers_sync_ms = round(change.sync_s * 1000, 1), round(change.peers_sync_s * 1000, 1)

@@ -270,6 +270,9 @@ def test_below_the_disk_reserve_only_sets_are_refused(tmp_path: Path) -> None:
             ballast = disk / "ballast"
             ballast.write_bytes(bytes(36 * MIB))
             wait_until(lambda: "disk_reserve_reached" in node.output, "the node reports the full disk")
+            reported = next(line for line in node.output.splitlines() if "disk_reserve_reached" in line)
+            assert "warning" in reported.lower()
+            assert f"node={node.name}" in reported
             with pytest.raises(Overloaded) as caught:
                 client.set(b"c", b"3")
             assert caught.value.reason == "DISK_FULL"
