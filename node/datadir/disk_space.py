@@ -196,12 +196,21 @@ class Reserve:
         """What new replicas may take, those that are being copied included."""
         return self.bytes_above(MOVE_FLOOR_PERCENT) - self.unchecked_bytes
 
-    def reserve_copy(self, expected_bytes: int, *, replaced_bytes: int = 0) -> "Reservation":
+    def reserve_copy(
+        self, expected_bytes: int, *, replaced_bytes: int = 0, file_ratio: float = 1.0, reuses_space: bool = True
+    ) -> "Reservation":
         """Reserve the space for a copy, before it deletes or writes anything. Raises NoRoom.
 
-        The sizes are the `ReplicaSet.disk_bytes` of the source, 0 if unknown, and of the rows that the copy replaces.
+        The sizes are what the new rows, 0 if unknown, and the replaced rows take in this node's engine. `file_ratio` is
+        the ratio of that size to the uncompressed one, and `reuses_space` is `Engine.reuses_space_at_once`.
         """
-        return Reservation(reserve=self, expected_bytes=expected_bytes, replaced_bytes=replaced_bytes)
+        return Reservation(
+            reserve=self,
+            expected_bytes=expected_bytes,
+            replaced_bytes=replaced_bytes,
+            file_ratio=file_ratio,
+            reuses_space=reuses_space,
+        )
 
     def update(self, space: DiskSpace, reusable_bytes: int) -> bool:
         """Update `is_short`. Returns whether it has changed."""
@@ -218,35 +227,46 @@ class Reservation:
     """The space of one running copy. It is kept from other copies, but not from clients: they come first.
 
     Rows that replace at least as many may go down to the reserve. They are also accepted on a disk that is full
-    already, where clients have no room to lose, but not if the device has almost no space: an engine needs some before
-    it reuses that of deleted rows.
+    already, where clients have no room to lose, but must leave a quarter of the reserve on the device. An engine that
+    frees space only by compacting needs half. There, the new rows must fit beside the old ones, or be so much smaller
+    that the disk is no longer full after a compaction. In that case, the copy deletes the old rows and is retried.
     """
 
-    def __init__(self, *, reserve: Reserve, expected_bytes: int, replaced_bytes: int) -> None:
+    def __init__(
+        self, *, reserve: Reserve, expected_bytes: int, replaced_bytes: int, file_ratio: float, reuses_space: bool
+    ) -> None:
+        self.file_ratio = file_ratio
         self._reserve = reserve
         self._left_bytes = 0
-        self._replaceable_bytes = replaced_bytes
-        is_no_larger = replaced_bytes > 0 and expected_bytes <= replaced_bytes
-        self._may_use_reserve = is_no_larger and reserve.is_short
-        if is_no_larger:
-            self._check_replacing()
+        self._replaceable_bytes: float = replaced_bytes
+        self._floor_bytes = reserve.bytes // (4 if reuses_space else 2)
+        is_replacing = replaced_bytes > 0 and expected_bytes <= replaced_bytes
+        if is_replacing and reserve.is_short and not reuses_space:
+            is_replacing = expected_bytes + reserve.reserved_bytes <= self._bytes_above_floor
+        self._may_use_reserve = is_replacing and reserve.is_short
+        if is_replacing:
+            self._check(-self._bytes_above_floor)
         else:
             self._check_growing(expected_bytes - replaced_bytes + reserve.reserved_bytes)
         self._hold(expected_bytes)
 
+    @property
+    def _bytes_above_floor(self) -> int:
+        return self._reserve.space.free_bytes - self._floor_bytes
+
     def use(self, row_bytes: int) -> None:
         """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""
         self.use_again(row_bytes)
-        self._replaceable_bytes -= row_bytes
-        self._hold(max(0, self._left_bytes - ceil(row_bytes * FILL_FACTOR)))
+        self._replaceable_bytes -= row_bytes * self.file_ratio
+        self._hold(max(0, self._left_bytes - self._size_in_files(row_bytes)))
 
     def use_again(self, row_bytes: int) -> None:
         """As `use`, for rows that have changed behind the walk. The rows ahead of it still need all that is left."""
         reserve = self._reserve
-        size = ceil(row_bytes * FILL_FACTOR)
-        if self._may_use_reserve:
-            self._check_replacing()
-        elif row_bytes <= self._replaceable_bytes:  # the engine may not have returned the space of the old rows
+        size = self._size_in_files(row_bytes)
+        if self._may_use_reserve:  # a copy can write the whole reserve while one check of the device is late
+            self._check(reserve.unchecked_bytes - self._bytes_above_floor)
+        elif row_bytes * self.file_ratio <= self._replaceable_bytes:  # the old rows may still take their space
             self._check(size + reserve.unchecked_bytes - reserve.bytes_above(100))
         elif size <= self._left_bytes:
             self._check_growing(size)
@@ -267,8 +287,8 @@ class Reservation:
     def _check_growing(self, size: int) -> None:
         self._check(size + self._reserve.unchecked_bytes - self._reserve.bytes_above(COPY_FLOOR_PERCENT))
 
-    def _check_replacing(self) -> None:
-        self._check(self._reserve.bytes // 4 - self._reserve.space.free_bytes)
+    def _size_in_files(self, row_bytes: int) -> int:
+        return ceil(row_bytes * FILL_FACTOR * self.file_ratio)
 
     def _check(self, missing_bytes: int) -> None:
         if missing_bytes > 0 and self._reserve.space.total_bytes:  # or the device was not checked yet

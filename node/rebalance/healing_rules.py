@@ -195,16 +195,18 @@ def decide_about_dead(evidence: Evidence) -> Decision:
             waits.append(Wait(of_host, after_others(chosen.vacated), remaining_s))
             continue
         outcome = cluster_obstacle(evidence, together) or vacated_with_room(evidence, together)
-        if isinstance(outcome, Obstacle):
+        is_measuring = bool(evidence.placements.space.unmeasured)
+        if isinstance(outcome, Obstacle) and not (is_measuring and outcome.reason is WaitReason.NO_ROOM):
             waits.append(Wait(of_host, outcome, remaining_s if evidence.has_majority else None))
         elif remaining_s:
             cause = f"it begins in {duration_text(remaining_s)} (heal_after_s is {after_s})"
             waits.append(Wait(of_host, Obstacle(WaitReason.NOT_DUE, cause), remaining_s))
-        elif evidence.placements.space.unmeasured:
+        elif is_measuring:
             waits.append(Wait(of_host, Obstacle(WaitReason.NOT_DUE, "their sizes are being measured"), remaining_s))
         elif unfinished := being_vacated(evidence):
             waits.append(Wait(of_host, after_others(unfinished), remaining_s))
         else:
+            assert isinstance(outcome, Topology)
             chosen = Decision(outcome, vacated=together)
     return replace(chosen, waits=merged(waits))
 

@@ -68,7 +68,7 @@ def overfilled_by(after: Topology, collected: CollectedPlacements, room_of: Mapp
     receivers: set[str] = set()
     for group in after.groups:
         for node in set(after.targets_of(group)).difference(moving.get(group, before.targets_of(group))):
-            growth[host_in(after, node)] += collected.space.needed_bytes(group)
+            growth[host_in(after, node)] += collected.space.needed_bytes(group, node)
             if node not in before.targets_of(group):
                 receivers.add(node)
     return [node for node in sorted(receivers & room_of.keys()) if room_of[node] <= growth[host_in(after, node)]]

@@ -61,9 +61,13 @@ class PlacementService:
         reply.bytes.extend(map(self._replica_set.stored_bytes, groups))
         running = self._installs.running.values()
         reply.installing.extend(InstallState(group=each.group, bytes=each.bytes) for each in running)
+        sizes = self._replica_set.sizes
+        # A share depends on the other replicas too. A move just retries, but plans and healing would report a shortage.
+        lacks_samples = request.with_all_sizes and not sizes.are_all_known()
         for group in groups if request.with_all_sizes else groups[len(settled) :]:
-            reply.disk_bytes[group] = self._replica_set.disk_bytes(group)
-            if not self._replica_set.sizes.is_known(group):
+            reply.disk_bytes[group] = sizes.disk_bytes(group)
+            reply.file_shares[group].CopyFrom(sizes.file_share(group))
+            if lacks_samples or not sizes.is_known(group):
                 reply.unmeasured_groups.append(group)
         return reply
 
@@ -78,7 +82,11 @@ class PlacementService:
         ]
         running = [group for group, each in self._installs.running.items() if each.state is not None]
         return RoomReport(
-            room_bytes=reserve.room_for_moves, reserved_bytes=reserve.reserved_bytes, begun_groups=copied + running
+            room_bytes=reserve.room_for_moves,
+            reserved_bytes=reserve.reserved_bytes,
+            begun_groups=copied + running,
+            engine=self._replica_set.engine.name,
+            engine_bytes=self._replica_set.sizes.engine_bytes(),
         )
 
     def change_replicas(self, request: ChangeReplicasRequest) -> ChangeReplicasReply:

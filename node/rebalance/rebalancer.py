@@ -84,6 +84,7 @@ class CollectedPlacements:
         self.bytes_of.update(zip(groups, reply.bytes, strict=True))
         for group in groups:
             self.space.disk_bytes[group] = reply.disk_bytes.get(group, self.bytes_of[group] * DISK_FACTOR)
+        self.space.file_shares.update(reply.file_shares)
         self.space.unmeasured.update(reply.unmeasured_groups)
         self.settled_groups.update(reply.settled_groups)
         self.unsettled.update((each.group, each) for each in placements)

@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from math import ceil
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RoomReport
+from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport
 from ...ring.topology import Topology
+from ..replication.replica_sizes import size_on
 from .hosts import Host, host_in
 
 GROWTH_FACTOR = 1.25
@@ -21,16 +22,20 @@ GROWTH_FACTOR = 1.25
 class ReportedSpace:
     """The size on disk of groups, as their leaders report it, and the room of nodes, by id.
 
-    The size of an `unmeasured` group may lack its index rows. Nodes of version 0.3.0 report no room.
+    `disk_bytes` are uncompressed sizes, which for an `unmeasured` group may lack the index rows. Nodes of version 0.3.0
+    report no room.
     """
 
     disk_bytes: dict[int, int] = field(default_factory=dict)
     unmeasured: set[int] = field(default_factory=set)
     rooms: dict[str, RoomReport] = field(default_factory=dict)
+    file_shares: dict[int, FileShare] = field(default_factory=dict)
 
-    def needed_bytes(self, group: int) -> int:
-        """The room that a new replica of the group asks for."""
-        return ceil(self.disk_bytes.get(group, 0) * GROWTH_FACTOR)
+    def needed_bytes(self, group: int, node: str) -> int:
+        """The room that a new replica of the group asks for on this node."""
+        engine = self.rooms[node].engine if node in self.rooms else ""
+        size = size_on(engine, self.file_shares.get(group, FileShare()), self.disk_bytes.get(group, 0))
+        return ceil(size * GROWTH_FACTOR)
 
 
 class CopyRoom:
@@ -40,23 +45,29 @@ class CopyRoom:
         self._topology = topology
         self._space = space
         self._claimed: Counter[Host] = Counter()
+        self._receivers_room: dict[Host, list[int]] = {}
+        """A node that receives a copy sees the disk fill up before the other nodes of its host do."""
         for node, room in space.rooms.items():
-            self._claimed[host_in(topology, node)] += room.reserved_bytes
+            host = host_in(topology, node)
+            self._claimed[host] += room.reserved_bytes
+            if room.reserved_bytes:
+                self._receivers_room.setdefault(host, []).append(room.room_bytes)
         for group, node in learners:
             if node in space.rooms and group not in space.rooms[node].begun_groups:
                 self.claim(group, node)
 
     def claim(self, group: int, node: str) -> None:
         """Count a copy for which its node has reserved nothing yet."""
-        self._claimed[host_in(self._topology, node)] += self._space.needed_bytes(group)
+        self._claimed[host_in(self._topology, node)] += self._space.needed_bytes(group, node)
 
     def missing_bytes(self, group: int, node: str) -> int:
         """What the node lacks for a replica of the group. 0 if it has reported no room: its installer decides then."""
         room = self._space.rooms.get(node)
         if room is None:
             return 0
-        claimed = self._claimed[host_in(self._topology, node)]
-        return max(0, claimed + self._space.needed_bytes(group) - room.room_bytes)
+        host = host_in(self._topology, node)
+        room_bytes = min([room.room_bytes, *self._receivers_room.get(host, ())])
+        return max(0, self._claimed[host] + self._space.needed_bytes(group, node) - room_bytes)
 
     def is_measured(self, group: int) -> bool:
         return group not in self._space.unmeasured

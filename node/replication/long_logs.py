@@ -46,7 +46,8 @@ class LongLogs:
         disk_bytes = [self._replica_set.disk_bytes(each.group) for each in long]
         sizes = [each.log.size_bytes for each in long]
         # The member may never return, and then this node needs room for one of its replicas.
-        for_absence = self._room_of_each(sizes, set_aside=max(disk_bytes))
+        largest_bytes = max(self._replica_set.sizes.file_share(each.group).bytes for each in long)
+        for_absence = self._room_of_each(sizes, set_aside=largest_bytes)
         for_catching_up = self._room_of_each(sizes, set_aside=0)
         for replica, size in zip(long, disk_bytes, strict=True):
             worthwhile = int(size * replica.config.log_bounds.share_of_replica)

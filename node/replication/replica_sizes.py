@@ -1,7 +1,8 @@
 """Estimates the disk space that a copy of a replica takes, so that it can be reserved first (P22).
 
 A group's state counts its records, but not their index rows, which can be many times as large. A sample of the records
-supplies what the counters lack. It is drawn only when somebody asks.
+supplies what the counters lack. It is drawn only when somebody asks. That gives the uncompressed size, and the
+uncompressed sizes of all replicas give each one's share of the engine's real files.
 See docs/internals/cluster.md, "Disk space for moves".
 """
 
@@ -13,6 +14,7 @@ from math import ceil, inf
 
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
+from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_iteration
@@ -21,7 +23,7 @@ from ..statemachine.contract import StateMachine
 from ..statemachine.cost import entries_in
 from ..statemachine.encoding import NUMBER_BYTES, SIZE_BYTES
 from ..statemachine.sizes import CONTENT_AT, ENTRIES_AT
-from ..storage.engine import Reader
+from ..storage.engine import Engine
 from ..storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ..storage.sampling import sample_rows
 from ..storage.space import FILL_FACTOR, row_disk_bytes
@@ -46,6 +48,9 @@ MEASURE_S_MAX = 3.0
 
 EXPIRY_S = 600.0
 """At this age, a sample that is due for renewal is no longer a basis for decisions."""
+
+FILE_RATIO_S = 1.0
+"""How long the ratio of real to uncompressed size is cached. Each snapshot chunk needs it, and it lists all files."""
 
 OUTCOME_BYTES = 80
 """The usual row of an outcome or a decision. The state has the size only of those outcomes that have an owner."""
@@ -106,22 +111,50 @@ class RecordSample:
 class ReplicaSizes:
     """The samples of a node's healthy replicas. They are kept in memory only."""
 
-    def __init__(self, *, reader: Reader, state_machines: Mapping[int, StateMachine], clock: Clock) -> None:
-        self._reader = reader
+    def __init__(self, *, engine: Engine, state_machines: Mapping[int, StateMachine], clock: Clock) -> None:
+        self._engine = engine
         self._state_machines = state_machines
         self._clock = clock
         self._samples: dict[int, RecordSample] = {}
         self._wanted: dict[int, asyncio.Event] = {}
         """By group, the event that is set when its sample has been drawn."""
         self._is_wanted = asyncio.Event()
+        self._file_ratio = 1.0
+        self._file_ratio_at = -inf
 
     def disk_bytes(self, group: int) -> int:
-        """The estimate from the last sample; 0 without a healthy replica. Asks `run` for a new sample if one is due."""
+        """The uncompressed size; 0 without a healthy replica. Asks `run` for a new sample if one is due."""
         machine = self._state_machines.get(group)
         if machine is None:
             return 0
         self._ask_if_due(group)
         return self._sample_of(group).disk_bytes(machine.state)
+
+    def file_share(self, group: int) -> FileShare:
+        """The replica's share of the engine's files, including logs and garbage, but at most `disk_bytes`.
+
+        It is too high rather than too low until `are_all_known`.
+        """
+        uncompressed_bytes = self.disk_bytes(group)
+        if self._clock.now() - self._file_ratio_at >= FILE_RATIO_S:
+            self._measure_file_ratio()
+        return FileShare(engine=self._engine.name, bytes=ceil(uncompressed_bytes * self._file_ratio))
+
+    def engine_bytes(self) -> int:
+        """The used size of the engine's files. Accesses the file system."""
+        return max(0, self._engine.stats().disk_bytes - self._engine.reusable_bytes())
+
+    def _measure_file_ratio(self) -> None:
+        uncompressed_bytes = 0
+        for group, machine in self._state_machines.items():
+            if not self.is_known(group):
+                self._ask_if_due(group)
+            uncompressed_bytes += self._sample_of(group).disk_bytes(machine.state)
+        self._file_ratio = min(1.0, self.engine_bytes() / max(1, uncompressed_bytes))
+        self._file_ratio_at = self._clock.now()
+
+    def are_all_known(self) -> bool:
+        return all(map(self.is_known, self._state_machines))
 
     def is_known(self, group: int) -> bool:
         """Whether `disk_bytes` rests on a sample of the present records. Before the first, it lacks the index rows."""
@@ -164,7 +197,7 @@ class ReplicaSizes:
         sample = RecordSample(GroupState.FromString(machine.state.SerializeToString()))
         fitting = SAMPLED_BYTES * machine.state.keys // max(1, machine.state.bytes)
         ranges_max = min(max(SAMPLED_RANGES_MIN, fitting), SAMPLED_RANGES_MAX)
-        steps = sample_rows(self._reader, *kind_range(Kind.ROW, group), ranges_max=ranges_max)
+        steps = sample_rows(self._engine, *kind_range(Kind.ROW, group), ranges_max=ranges_max)
         slice_ = Slice()
         for rows, weight in steps:
             for key, stored in rows:
@@ -175,3 +208,11 @@ class ReplicaSizes:
         if self._state_machines.get(group) is machine:  # otherwise its rows were being deleted
             sample.drawn_at = self._clock.now()
             self._samples[group] = sample
+            self._file_ratio_at = -inf
+
+
+def size_on(engine: str, share: FileShare, uncompressed_bytes: int) -> int:
+    """The space that a copy of a replica takes in this engine. Nodes up to version 0.4.0 name no engine."""
+    if engine and engine == share.engine:
+        return min(share.bytes, uncompressed_bytes)
+    return uncompressed_bytes

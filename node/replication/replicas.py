@@ -84,7 +84,7 @@ class ReplicaSet:
         self.records: dict[int, ReplicaRecord] = {}
         """The record of the last replica of each group. A destroyed replica has status GONE."""
         self.repair = ReplicaRepair(engine=engine, replicas=replicas, records=self.records)
-        self.sizes = ReplicaSizes(reader=engine, state_machines=self.state_machines, clock=clock)
+        self.sizes = ReplicaSizes(engine=engine, state_machines=self.state_machines, clock=clock)
         self._deleting: dict[int, None] = {}
         self._kept: set[int] = set()
         """The groups whose destroyed replica still has its data."""
@@ -223,7 +223,7 @@ class ReplicaSet:
         return state_machine.state.bytes if state_machine is not None else 0
 
     def disk_bytes(self, group: int) -> int:
-        """About how much disk space the local replica takes, without its log; 0 if its rows can't be used.
+        """The uncompressed size of the local replica on disk, without its log; 0 if its rows can't be used.
 
         Reads nothing. The first answer may lack the index rows, unless `sizes.measure` has preceded it.
         """

@@ -5,9 +5,10 @@ from enum import StrEnum
 from math import exp, inf
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk, SnapshotRequest
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.engine import WriteBatch
+from ..storage.space import FILL_FACTOR
 from .chunks import InvalidChunk, batch_of, group_state_of, validate_chunk
 
 RATE_WINDOW_S = 10.0
@@ -80,6 +81,9 @@ class Installation:
     disk_bytes: int = 0
     remaining_bytes: int = 0
     """Both are estimates. A source that sends a view gives none, so they then lack the index rows."""
+    file_share: FileShare = field(default_factory=FileShare)
+    engine_bytes_before: int = 0
+    """The size of the target's engine before the first row was written."""
     received: RecentRate = field(default_factory=RecentRate)
     gained: RecentRate = field(default_factory=RecentRate)
     """Without the rows that are sent again, which bring the end no nearer."""
@@ -118,8 +122,15 @@ class Installation:
             self.highest_key = last_key
             self.walked_bytes += size
         self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes
+        self.file_share.CopyFrom(chunk.file_share)
         self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
         return batch
+
+    def extrapolated_bytes(self, engine_bytes: int, expected_ratio: float) -> int:
+        """The space for the whole snapshot, judged by the growth of the engine: it may compress unusually badly."""
+        observed_ratio = (engine_bytes - self.engine_bytes_before) / max(1.0, self.bytes * FILL_FACTOR)
+        ratio = min(1.0, max(expected_ratio, observed_ratio))
+        return int((self.walked_bytes + self.remaining_bytes) * FILL_FACTOR * ratio)
 
     def count_rates(self, chunk: SnapshotChunk, remaining_before: int, now: float) -> None:
         """Count the chunk that was accepted last."""

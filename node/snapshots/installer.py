@@ -12,6 +12,7 @@ from contextlib import aclosing, suppress
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
 from ..datadir.disk_space import NoRoom, Reservation, Reserve
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
+from ..replication.replica_sizes import size_on
 from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from ..runtime.clock import Clock
@@ -20,7 +21,6 @@ from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import INSTALLING
-from ..storage.space import FILL_FACTOR
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
 from .progress import describe_copy
@@ -278,14 +278,23 @@ class SnapshotInstaller:
         index = self._check_newer(installation)
         if replica_set.has_damaged_rows(group):
             replica_set.begin_install(group)  # without room, the abort deletes its rows, and the next attempt has more
-        expected_bytes = need.expected_bytes(installation.disk_bytes)
-        replaced_bytes = self._replaced_bytes(installation)
-        self._reservations[group] = self._disk_reserve.reserve_copy(expected_bytes, replaced_bytes=replaced_bytes)
+        estimated_bytes = self._estimated_bytes(installation)
+        self._reservations[group] = self._disk_reserve.reserve_copy(
+            need.expected_bytes(estimated_bytes),
+            replaced_bytes=self._replaced_bytes(installation),
+            file_ratio=max(1, estimated_bytes) / max(1, installation.disk_bytes),
+            reuses_space=self._engine.reuses_space_at_once,
+        )
         figures = {"source": installation.source, "index": index}
         self._log("snapshot_started", group=group, replica=installation.replica_id, **figures)
         need.begin(self._clock.now())
         replica_set.begin_install(group)
         await self._delete_partial_rows(installation)
+        installation.engine_bytes_before = replica_set.sizes.engine_bytes()
+
+    def _estimated_bytes(self, installation: Installation) -> int:
+        """The size of the snapshot in this node's engine, according to its source."""
+        return size_on(self._engine.name, installation.file_share, installation.disk_bytes)
 
     def _replaced_bytes(self, installation: Installation) -> int:
         """The size of the present rows, in the measure of the source. Two samples differ even for equal replicas."""
@@ -293,8 +302,11 @@ class SnapshotInstaller:
         if not self._replica_set.is_healthy(installation.group):
             return 0
         own_bytes, new_bytes = self._replica_set.stored_bytes(installation.group), installation.state.bytes
-        expected_bytes = max(1, installation.disk_bytes)
-        return expected_bytes if own_bytes >= new_bytes else expected_bytes * own_bytes // new_bytes
+        expected_bytes = max(1, self._estimated_bytes(installation))
+        if own_bytes < new_bytes:
+            return expected_bytes * own_bytes // new_bytes
+        own_share = self._replica_set.sizes.file_share(installation.group).bytes
+        return expected_bytes + own_share * (own_bytes - new_bytes) // max(1, own_bytes)
 
     async def _write(self, installation: Installation, batch: WriteBatch, size: int) -> float:
         """Write a chunk of `size` bytes. Returns the time that this took the event loop. Raises as `_begin`."""
@@ -327,8 +339,9 @@ class SnapshotInstaller:
             except NoRoom:
                 if self._clock.now() >= give_up_at:
                     need = self._needs[installation.group]
-                    need.disk_bytes_min = int((installation.walked_bytes + installation.remaining_bytes) * FILL_FACTOR)
-                    need.estimated_bytes = installation.disk_bytes
+                    engine_bytes = self._replica_set.sizes.engine_bytes()
+                    need.disk_bytes_min = installation.extrapolated_bytes(engine_bytes, reservation.file_ratio)
+                    need.estimated_bytes = self._estimated_bytes(installation)
                     raise
             await self._clock.sleep(BACKLOG_CHECK_S)
 

@@ -154,6 +154,7 @@ class SnapshotSource:
         chunk.is_urgent = chunk.is_urgent or served.brake.has_priority
         served.brake.count_sent(is_urgent=chunk.is_urgent and not chunk.is_last)
         chunk.disk_bytes = self._replica_set.disk_bytes(group)
+        chunk.file_share.CopyFrom(self._replica_set.sizes.file_share(group))
         chunk.remaining_bytes = copy.walk.remaining_bytes(chunk.disk_bytes)
         return chunk
 

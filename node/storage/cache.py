@@ -30,6 +30,8 @@ class CachedEngine:
         self.stats = engine.stats
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
+        self.name = engine.name
+        self.reuses_space_at_once = engine.reuses_space_at_once
         self.deletes_ranges_at_once = engine.deletes_ranges_at_once
         self.is_one_tree = engine.is_one_tree
         self.warm = engine.warm

@@ -129,6 +129,12 @@ class Engine(Reader, Protocol):
     checkpoints and compactions run in other threads. Opening, `stats` and `close` access the file system.
     """
 
+    name: str
+    """Engines with the same name need about the same disk space for the same rows."""
+
+    reuses_space_at_once: bool
+    """Whether new rows can take the space of rows that were just deleted, without waiting for a compaction."""
+
     deletes_ranges_at_once: bool
     """Whether `WriteBatch.delete_range` takes about the same time for any number of rows."""
 

@@ -145,6 +145,8 @@ class MemoryEngine:
     time, and so do changes of index rows, as in SQLite.
     """
 
+    name = "memory"
+    reuses_space_at_once = True
     deletes_ranges_at_once = False
     is_one_tree = True
 

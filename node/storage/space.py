@@ -1,7 +1,6 @@
-"""The disk space that a row takes after a copy.
+"""The disk space that a row takes without compression.
 
-The nodes of a cluster may have different engines, so this is the layout of SQLite, which needs more. RocksDB compresses
-its rows, and needs some of the difference for compactions.
+This is the layout of SQLite, which needs more than RocksDB. It is therefore a safe estimate for any engine.
 """
 
 from math import ceil

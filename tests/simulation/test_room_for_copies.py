@@ -1,6 +1,7 @@
 """Healing, joins and decommissions wait for disk space, say so, and go on when it is there (P22)."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 
 import pytest
 from simulation.world import seams
@@ -12,6 +13,8 @@ from support.virtual_time import pass_time
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.datadir.disk_space import DiskSpace, FakeDevice
+from ringhold.node.storage.engine import EngineStats
+from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
 
@@ -164,4 +167,20 @@ def test_a_stopped_replica_keeps_its_good_rows_if_the_copy_does_not_fit() -> Non
         await cluster.wait_until(lambda: any(each.reason == "NO_ROOM" for each in node.snapshots.installer.copies()))
         assert load_replica_record(machine.engine, 1).status == HEALTHY
 
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("begin", [pytest.param(two_nodes_of_a_host_join, marks=pytest.mark.exhaustive), a_node_dies])
+def test_replicas_move_if_they_fit_when_compressed(begin: Callable, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await begin(cluster)
+        end = NodeState.VACATED if begin is a_node_dies else NodeState.NORMAL
+        await cluster.wait_until(lambda: cluster.state("n4") is end and cluster.topology.is_settled)
+
+    def compressed(engine: MemoryEngine) -> EngineStats:
+        stats = uncompressed(engine)
+        return replace(stats, disk_bytes=stats.disk_bytes // 20)
+
+    uncompressed = MemoryEngine.stats
+    monkeypatch.setattr(MemoryEngine, "stats", compressed)
     run_without_faults(scenario)

@@ -48,6 +48,8 @@ GARBAGE_FILE = "garbage-estimate"
 class RocksdbEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
 
+    name = "rocksdb"
+    reuses_space_at_once = False
     deletes_ranges_at_once = True
     is_one_tree = False
 

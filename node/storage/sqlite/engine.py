@@ -35,6 +35,8 @@ LARGE_VALUES_FORMAT = 3
 class SqliteEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the file is unusable."""
 
+    name = "sqlite"
+    reuses_space_at_once = True
     deletes_ranges_at_once = False
     is_one_tree = True
 

@@ -1,8 +1,17 @@
 """Copies reserve their disk space, and stop before clients lose the room to write (P22)."""
 
-import pytest
+import os
+from contextlib import closing, suppress
+from pathlib import Path
 
-from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reservation, Reserve
+import pytest
+from support.devices import small_disk
+
+from ringhold.api.limits import MIB
+from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reservation, Reserve, read_disk_space
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.opening import open_engine
 
 RESERVE, FLOOR, TOTAL = 1_000, 1_250, 100_000
 
@@ -80,3 +89,36 @@ def test_a_replacement_stops_at_the_reserve_if_the_old_rows_keep_their_space() -
     with pytest.raises(NoRoom):
         write(reserve, reservation, 400)
     assert RESERVE <= reserve.space.free_bytes < RESERVE + 100
+
+
+def test_compressed_rows_use_up_their_reservation_at_their_real_size() -> None:
+    reserve = reserve_with(FLOOR + 1_000)
+    reserve.reserve_copy(500, file_ratio=0.25).use(800)
+    assert reserve.reserved_bytes == 250
+
+
+def test_a_full_member_keeps_rows_whose_space_a_copy_could_not_reuse() -> None:
+    """Unless deleting them ends the shortage. Even then it writes nothing before their space is free."""
+    reserve = reserve_with(RESERVE - 1)
+    with pytest.raises(NoRoom):
+        reserve.reserve_copy(600, replaced_bytes=600, reuses_space=False)
+    reservation = reserve.reserve_copy(600, replaced_bytes=900, reuses_space=False)
+    with pytest.raises(NoRoom):
+        reservation.use(20)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["sqlite", "rocksdb"])
+def test_a_copy_to_a_full_disk_stops_before_the_engine_fails(kind: str, tmp_path: Path) -> None:
+    """Even if its estimate is far too low, and the next check of the device is late."""
+    with small_disk(tmp_path / "disk", "19m") as disk, closing(open_engine(kind, disk / "engine")) as engine:
+        reserve = Reserve(20 * MIB)
+        reserve.update(read_disk_space(disk), 0)
+        reservation = reserve.reserve_copy(MIB, replaced_bytes=MIB, reuses_space=engine.reuses_space_at_once)
+        with suppress(NoRoom):
+            for number in range(100):
+                reservation.use(MIB // 4)
+                engine.write(WriteBatch({row_key(1, b"%d" % number): os.urandom(MIB // 4)}))
+        assert engine.try_sync(60)
+        assert engine.get(row_key(1, b"0"))
+        assert read_disk_space(disk).free_bytes >= reserve.bytes // 5

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.ring_nodes import node_record
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport, WitnessReply
 from ringhold.node.rebalance.healing_rules import FORGET_S, Decision, Evidence, decide
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.room import GROWTH_FACTOR, ReportedSpace
@@ -171,6 +171,28 @@ def test_replicas_go_only_where_they_fit(nodes: str, full: str, expected: str) -
     decision = decide(seen)
     assert verdict(decision) == expected
     assert all(loads(decision.after)[node_id] <= loads(before)[node_id] for node_id in full)
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "expected"),
+    [
+        ("rocksdb", "rocksdb", "vacate a"),
+        ("rocksdb", "sqlite", "a NO_ROOM!"),
+        ("rocksdb", "", "a NO_ROOM!"),
+        ("", "rocksdb", "a NO_ROOM!"),
+        ("", "", "a NO_ROOM!"),
+    ],
+)
+def test_compression_counts_only_between_nodes_with_the_same_engine(source: str, target: str, expected: str) -> None:
+    """Nodes up to version 0.4.0 name no engine."""
+    seen = evidence(cluster("a b c d"), {"a": DUE})
+    space = seen.placements.space
+    if source:
+        space.file_shares.update(dict.fromkeys(space.disk_bytes, FileShare(engine=source, bytes=GROUP_BYTES // 10)))
+    for node_id, witness in seen.witnesses.items():
+        witness.room_bytes = GROUP_BYTES
+        space.rooms[node_id] = RoomReport(engine=target)
+    assert verdict(decide(seen)) == expected
 
 
 def test_nothing_is_vacated_while_a_size_may_lack_its_index_rows() -> None:

@@ -1,13 +1,16 @@
 """The estimate of a replica's size, compared with the files of real engines."""
 
 from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.replication.replica_sizes import SAMPLED_RANGES_MAX, RecordSample
+from ringhold.node.replication.replica_sizes import SAMPLED_RANGES_MAX, RecordSample, ReplicaSizes
+from ringhold.node.runtime.clock import BootClock
 from ringhold.node.statemachine.encoding import ROW, ROW_HEAD_BYTES, encode_content
 from ringhold.node.statemachine.records import record_bytes
 from ringhold.node.storage.checksums import add_checksum
@@ -60,6 +63,19 @@ def test_the_estimate_covers_the_files(kind: str, collections: list[Collection],
     engine.close()
     real_bytes = sum(file.stat().st_size for file in tmp_path.rglob("*") if file.is_file())
     assert 0.9 <= sample.disk_bytes(sample.state) / real_bytes <= (1.4 if kind == "sqlite" else 4)
+
+
+@pytest.mark.long
+def test_replicas_divide_the_compressed_files_by_their_sizes(tmp_path: Path) -> None:
+    value, counts = b'{"currency": "EUR"}' * 500, {1: 100, 2: 300}
+    rows = {row_key(group, b"%d" % n): value for group, count in counts.items() for n in range(count)}
+    machines = {group: SimpleNamespace(state=GroupState(keys=n, bytes=n * len(value))) for group, n in counts.items()}
+    with closing(open_engine("rocksdb", tmp_path)) as engine:
+        engine.write(WriteBatch(rows))
+    with closing(open_engine("rocksdb", tmp_path)) as engine:
+        sizes = ReplicaSizes(engine=engine, state_machines=machines, clock=BootClock())
+        assert sizes.file_share(2).bytes == pytest.approx(0.75 * engine.stats().disk_bytes, rel=0.05)
+        assert sizes.file_share(2).bytes < sizes.disk_bytes(2) / 4
 
 
 def test_a_sample_reads_a_small_part_of_the_rows_and_weighs_each_prefix() -> None:

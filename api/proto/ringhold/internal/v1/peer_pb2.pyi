@@ -216,7 +216,7 @@ class SnapshotRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes")
+    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "file_share")
     VIEW_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -226,6 +226,7 @@ class SnapshotChunk(_message.Message):
     IS_URGENT_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FILE_SHARE_FIELD_NUMBER: _ClassVar[int]
     view: int
     state: bytes
     rows: _containers.RepeatedCompositeFieldContainer[StoredRow]
@@ -235,7 +236,16 @@ class SnapshotChunk(_message.Message):
     is_urgent: bool
     disk_bytes: int
     remaining_bytes: int
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ...) -> None: ...
+    file_share: FileShare
+    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
+
+class FileShare(_message.Message):
+    __slots__ = ("engine", "bytes")
+    ENGINE_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    engine: str
+    bytes: int
+    def __init__(self, engine: _Optional[str] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class RowChanges(_message.Message):
     __slots__ = ("keys", "values", "deleted_keys", "deleted_starts", "deleted_ends")
@@ -1153,7 +1163,7 @@ class PlacementRequest(_message.Message):
     def __init__(self, with_all_sizes: bool = ...) -> None: ...
 
 class PlacementReply(_message.Message):
-    __slots__ = ("epoch", "settled_groups", "unsettled_groups", "bytes", "installing", "disk_bytes", "unmeasured_groups", "room")
+    __slots__ = ("epoch", "settled_groups", "unsettled_groups", "bytes", "installing", "disk_bytes", "unmeasured_groups", "room", "file_shares")
     class DiskBytesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1161,6 +1171,13 @@ class PlacementReply(_message.Message):
         key: int
         value: int
         def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    class FileSharesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: FileShare
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SETTLED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     UNSETTLED_GROUPS_FIELD_NUMBER: _ClassVar[int]
@@ -1169,6 +1186,7 @@ class PlacementReply(_message.Message):
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     UNMEASURED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     ROOM_FIELD_NUMBER: _ClassVar[int]
+    FILE_SHARES_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     settled_groups: _containers.RepeatedScalarFieldContainer[int]
     unsettled_groups: _containers.RepeatedCompositeFieldContainer[GroupPlacement]
@@ -1177,17 +1195,22 @@ class PlacementReply(_message.Message):
     disk_bytes: _containers.ScalarMap[int, int]
     unmeasured_groups: _containers.RepeatedScalarFieldContainer[int]
     room: RoomReport
-    def __init__(self, epoch: _Optional[int] = ..., settled_groups: _Optional[_Iterable[int]] = ..., unsettled_groups: _Optional[_Iterable[_Union[GroupPlacement, _Mapping]]] = ..., bytes: _Optional[_Iterable[int]] = ..., installing: _Optional[_Iterable[_Union[InstallState, _Mapping]]] = ..., disk_bytes: _Optional[_Mapping[int, int]] = ..., unmeasured_groups: _Optional[_Iterable[int]] = ..., room: _Optional[_Union[RoomReport, _Mapping]] = ...) -> None: ...
+    file_shares: _containers.MessageMap[int, FileShare]
+    def __init__(self, epoch: _Optional[int] = ..., settled_groups: _Optional[_Iterable[int]] = ..., unsettled_groups: _Optional[_Iterable[_Union[GroupPlacement, _Mapping]]] = ..., bytes: _Optional[_Iterable[int]] = ..., installing: _Optional[_Iterable[_Union[InstallState, _Mapping]]] = ..., disk_bytes: _Optional[_Mapping[int, int]] = ..., unmeasured_groups: _Optional[_Iterable[int]] = ..., room: _Optional[_Union[RoomReport, _Mapping]] = ..., file_shares: _Optional[_Mapping[int, FileShare]] = ...) -> None: ...
 
 class RoomReport(_message.Message):
-    __slots__ = ("room_bytes", "reserved_bytes", "begun_groups")
+    __slots__ = ("room_bytes", "reserved_bytes", "begun_groups", "engine", "engine_bytes")
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
     RESERVED_BYTES_FIELD_NUMBER: _ClassVar[int]
     BEGUN_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    ENGINE_FIELD_NUMBER: _ClassVar[int]
+    ENGINE_BYTES_FIELD_NUMBER: _ClassVar[int]
     room_bytes: int
     reserved_bytes: int
     begun_groups: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, room_bytes: _Optional[int] = ..., reserved_bytes: _Optional[int] = ..., begun_groups: _Optional[_Iterable[int]] = ...) -> None: ...
+    engine: str
+    engine_bytes: int
+    def __init__(self, room_bytes: _Optional[int] = ..., reserved_bytes: _Optional[int] = ..., begun_groups: _Optional[_Iterable[int]] = ..., engine: _Optional[str] = ..., engine_bytes: _Optional[int] = ...) -> None: ...
 
 class InstallState(_message.Message):
     __slots__ = ("group", "bytes")
