@@ -517,10 +517,12 @@ class NetworkTransport:
 
     def _check_hello(self, hello: Hello, expected_id: str | None) -> None:
         """Raises HelloRefused unless the hello names a member of this cluster, and this node. Changes nothing."""
-        if not hello.cluster_id or hello.cluster_id != self._cluster_id():
-            raise HelloRefused(f"cluster id {hello.cluster_id or '(none)'} is not {self._cluster_id() or '(none yet)'}")
+        if not self._cluster_id():
+            raise HelloRefused("the node at this address has not joined a cluster yet")
+        if hello.cluster_id != self._cluster_id():
+            raise HelloRefused(f"cluster id {hello.cluster_id or '(none)'} is not {self._cluster_id()}")
         if hello.target_node_id != self._node_id:
-            raise HelloRefused(f"this is node {self._node_id}, not {hello.target_node_id}")
+            raise HelloRefused(f"another node has this address now: {self._node_id}, not {hello.target_node_id}")
         if expected_id is not None and hello.node_id != expected_id:
             raise HelloRefused(f"node {hello.node_id} answered instead of {expected_id}")
         if hello.node_id not in self._addresses:

@@ -4,12 +4,15 @@ gRPC and WebSockets transfer bytes, so that nothing is parsed before both ends h
 """
 
 import asyncio
+import os
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
 import grpc
+from aiohttp import ClientConnectorError, ClientSSLError
 from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame
@@ -24,6 +27,14 @@ STREAM_ERRORS = (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError, C
 
 gRPC clients raise the first and the third, gRPC servers the second, WebSockets the fourth.
 """
+
+COMMON_CAUSE = re.compile("Connection (refused|timed out|reset by peer)|No route to host|Network is unreachable")
+AIOHTTP_WRAPPING = re.compile(r"Cannot connect to host \S+ ssl:[^\[]*\[(.*)\]")
+STATUS_PREFIX = re.compile(
+    r"^(failed to connect to all addresses; last error: )?"
+    rf"({'|'.join(code.name for code in grpc.StatusCode)}): (ipv[46]:\S+ )?"
+)
+"""A status code says less than the text after it. Every refused hello has PERMISSION_DENIED, even a harmless one."""
 
 Message = TypeVar("Message", Frame, RaftFrame, Heartbeat)
 Written_contra = TypeVar("Written_contra", Frame, RaftFrame, Heartbeat, contravariant=True)
@@ -183,9 +194,25 @@ async def read_in_handshake(stream: ByteStream) -> bytes:
 
 
 def describe_error(error: BaseException) -> str:
-    """The error as a text for logs and the cluster status."""
-    if isinstance(error, grpc.aio.AioRpcError):
-        return error.details() or error.code().name
+    """The error as a text for logs and the cluster status, without the internals of gRPC and aiohttp."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
-    return str(error) or type(error).__name__
+    if isinstance(error, grpc.aio.AioRpcError):
+        return plain_error(error.details() or error.code().name)
+    cause = error.__cause__
+    if isinstance(cause, ClientConnectorError) and not isinstance(cause, ClientSSLError) and (cause.errno or 0) > 0:
+        return os.strerror(cause.errno or 0).lower()  # asyncio replaces this text with "Connect call failed"
+    return plain_error(str(error) or type(error).__name__)
+
+
+def plain_error(text: str) -> str:
+    """The cause in a library's message about a failed connection.
+
+    >>> plain_error("Cannot connect to host db:1 ssl:default [Name or service not known]")
+    'Name or service not known'
+    """
+    if found := COMMON_CAUSE.search(text):
+        return found[0].lower()
+    if found := AIOHTTP_WRAPPING.fullmatch(text):
+        return found[1]
+    return STATUS_PREFIX.sub("", text)

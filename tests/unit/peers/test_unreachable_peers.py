@@ -84,6 +84,7 @@ async def test_the_connection_error_is_reported() -> None:
         a.transport.set_peers({"b": UNUSED_ADDRESS})
         b.transport.set_peers({"a": a.address})
         await wait_for(lambda: "refused" in errors_of(a).get("b", ""))
+        await wait_for(lambda: failures_of(a) == ["connection refused"] * 3)
         assert a.transport.unreachable()["b"].address == "127.0.0.1:1"
         assert errors_of(b) == {"a": ""}
         connect_all(a, b)
@@ -95,7 +96,7 @@ async def test_the_reason_of_a_refusal_is_reported() -> None:
     async with peers("a", "b") as (a, b):
         a.transport.set_peers({"b": b.address})
         await wait_for(lambda: errors_of(a) and len(failures_of(a)) == 3)
-        assert all("node a is not a member" in error for error in failures_of(a)), failures_of(a)
+        assert failures_of(a) == ["node a is not a member"] * 3
 
 
 def failures_of(peer: Peer) -> list[str]:
