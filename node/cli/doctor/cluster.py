@@ -1,6 +1,6 @@
 """Checks a running cluster by what its nodes report, and tries their ports from this machine."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
@@ -8,45 +8,12 @@ from ....api.cli.output import size_text
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
+from ...admin.health_advice import HEALTH_ADVICE
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 from .usage import check_usage
 
 SQLITE_BYTES_WARNING = 2 * 1024**3
 """About twice the largest node of the drill on sqlite. See docs/operate/capacity-planning.md."""
-
-HEALTH_ADVICE = {
-    "NO_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
-    "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
-    "NO_HEALTHY_REPLICA": "Bring a disk back, or see `ringhold recover`.",
-    "DISK_FULL": "Free some space, or add a node.",
-    "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
-    "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
-    "MOVE_BLOCKED": "Free some space, or add a node, and the moves resume automatically.",
-    "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
-    "COPY_STALLED": "Remove the cause that it names, and the transfer resumes by itself.",
-    "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
-    "NODE_STOPPING": "Start it again when it has stopped.",
-    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
-    "CATCHING_UP": "Wait, and stop no other node.",
-    "REBUILDING": "Wait, and stop no other node.",
-    "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
-    "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
-    "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
-    "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
-    "SYNC_STUCK": "Check the device of its data directory.",
-    "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
-    "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
-    "RESTORE_UNFINISHED": "Unless it still runs, repeat `ringhold backup restore` with `--resume`.",
-    "FROZEN": "Unless another cluster has taken its place, run `ringhold backup unfreeze`.",
-    "STANDBY": "`ringhold backup promote` makes it a normal cluster.",
-    "STANDBY_INCOMPLETE": "Unless it still runs, repeat `ringhold backup restore --follow`.",
-    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its snapshot expires.",
-    "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
-    "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
-    "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
-    "PARTITION_BUSY": "More nodes do not help, because one leader serves a partition.",
-    "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
-}
 
 
 def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
@@ -81,6 +48,24 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     for each in nodes:
         findings = check_node(each, activities.get(each.node.name), problems, silence)
         yield from (finding._replace(node=each.node.name) for finding in findings)
+    yield from check_links(status, problems)
+
+
+def check_links(status: ClusterStatus, closed_addresses: Container[str]) -> Iterator[Finding]:
+    """Missing connections to nodes that seem to be running. `check_health` reports the nodes that are down."""
+    # A replacement listens on the ports of the dead node while it waits for its name.
+    is_replacing = any(problem.reason == "NAME_TAKEN" for problem in status.problems)
+    running = set()
+    for each in status.nodes:
+        shows_life = each.node.liveness == "ALIVE" or each.node.grpc_address not in closed_addresses
+        if each.node.state != "REMOVED" and (each.reachable or (shows_life and not is_replacing)):
+            running.add(each.node.name)
+    advice = "If that node runs, open both of its ports to all other nodes."
+    for each in status.nodes:
+        for peer in each.unreachable:
+            if peer.name in running:
+                message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
+                yield Finding("warning", "ports", message, advice)._replace(node=each.node.name)
 
 
 def check_health(status: ClusterStatus) -> Iterator[Finding]:
@@ -150,9 +135,6 @@ def check_node(
         yield Finding("ok", "ports", f"{' and '.join(addresses)} accept connections")
     if not status.reachable:
         return
-    for peer in status.unreachable:
-        message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
-        yield Finding("warning", "ports", message, "If that node runs, open both of its ports to all other nodes.")
     yield judge_certificate(status.certificate_expires_in_s, is_exposed=status.insecure)
     if activity is None:
         yield Finding("warning", "activity", silence, "Upgrade the nodes of earlier releases, or try again.")

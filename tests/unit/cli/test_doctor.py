@@ -9,7 +9,8 @@ from support.command_line import RunCommand, runner_for
 from support.node_certificates import CLUSTER, certificates
 from support.ports import free_ports
 
-from ringhold.node.cli.doctor.cluster import judge_engine
+from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
+from ringhold.node.cli.doctor.cluster import check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.datadir.folder import DataFolder
 
@@ -104,3 +105,20 @@ def test_a_node_outgrows_only_sqlite() -> None:
     nodes = (("sqlite", 2**31 - 1), ("sqlite", 2**31), ("rocksdb", 2**40))
     assert [judge_engine(*each).level for each in nodes] == ["ok", "warning", "ok"]
     assert "rocksdb" in judge_engine("sqlite", 2**31).advice
+
+
+@pytest.mark.parametrize(
+    ("reason", "closed", "count"),
+    [("NODE_DOWN", [], 1), ("NODE_DOWN", ["b:1"], 0), ("NAME_TAKEN", [], 0)],
+    ids=["firewall", "stopped", "being replaced"],
+)
+def test_only_a_running_node_needs_its_ports_opened(reason: str, closed: list[str], count: int) -> None:
+    """A replacement that listens on the ports of a dead node does not count."""
+    alive = Node("a", "a", "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")
+    dead = Node("b", "b", "b:1", "b:2", "", "", 1, "NORMAL", "DEAD")
+    nodes = (
+        NodeStatus(alive, True, 0, 0, 0, 0, "", "", 0, unreachable=(UnreachableNode("b", "b:1", ""),)),
+        NodeStatus(dead, False, 0, 0, 0, 0, "", "", 0),
+    )
+    status = ClusterStatus("c", "id", 1, nodes, (), problems=(HealthProblem(reason, ""),))
+    assert len(list(check_links(status, closed))) == count

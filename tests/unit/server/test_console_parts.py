@@ -20,11 +20,12 @@ from support.rest import rest_node
 from ringhold.api._internal.slicing import finished, per_slice
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.admin.health_advice import HEALTH_ADVICE
 from ringhold.node.gateway.usage.service import unfinished_error
 from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
 from ringhold.node.server.console.front import ConsoleFront
 from ringhold.node.server.console.pages.activity import stage_spans
-from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
+from ringhold.node.server.console.pages.cluster import shown_cluster
 from ringhold.node.server.console.pages.prefixes import prefix_tree
 from ringhold.node.server.console.rendering import Templates, static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
@@ -80,7 +81,7 @@ def test_each_problem_has_advice() -> None:
     """For all reasons that the contract lists."""
     contract = (ROOT / "api" / "proto" / "ringhold" / "v1" / "cluster.proto").read_text()
     names = set(re.findall(r"[A-Z_]{2,}", contract.partition("message HealthProblem")[2].partition("}")[0]))
-    assert names - {"HEALTHY"} == {*ADVICE}
+    assert names - {"HEALTHY"} == {*HEALTH_ADVICE}
 
 
 def test_a_session_outlasts_the_change_of_a_secret_but_not_its_time() -> None:

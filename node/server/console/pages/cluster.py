@@ -17,6 +17,7 @@ from .....api.client.results import ClusterStatus, Move, PlannedMove
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import cluster_pb2
 from .....ring.feature_levels import TRANSACTIONS_LEVEL
+from ....admin.health_advice import HEALTH_ADVICE
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page
@@ -28,41 +29,6 @@ COPIES_SHOWN_MAX = 8
 MOVES_SHOWN_MAX = 12
 NOTES_SHOWN_MAX = 20
 PARTITIONS_SHOWN_MAX = 32
-
-ADVICE: Final = {
-    Reason.DISK_FULL: "Free some space on that disk, enlarge it, or add a node.",
-    "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
-    "RESTORE_UNFINISHED": "Unless it still runs, repeat `ringhold backup restore` with `--resume`.",
-    "FROZEN": "Unless another cluster has taken its place, run `ringhold backup unfreeze`.",
-    "STANDBY": "`ringhold backup promote` makes it a normal cluster.",
-    "STANDBY_INCOMPLETE": "Unless it still runs, repeat `ringhold backup restore --follow`.",
-    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its snapshot expires.",
-    "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
-    "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
-    "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
-    "PARTITION_BUSY": "More nodes do not help, because one leader serves a partition.",
-    "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
-    Reason.NO_HEALTHY_REPLICA: "Bring a disk back, or recover with `ringhold recover`.",
-    "NO_LEADER": "This is normal for two seconds after a failure. If it lasts, start the missing nodes.",
-    "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, recover with `ringhold recover`.",
-    "NODE_DOWN": "Start the node again. If it is gone, remove it on the Ring page.",
-    "NODE_STOPPING": "The other nodes serve its keys. Start it again when it has stopped.",
-    "NODE_VACATED": "Start it again, and it receives replicas again. If it is gone, remove it on the Ring page.",
-    "MOVE_BLOCKED": "Free some space, or add a node, and the moves resume automatically.",
-    "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
-    "COPY_STALLED": "Remove the cause in the message, and the snapshot transfer resumes automatically.",
-    "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
-    "CATCHING_UP": "Wait, and stop no other node.",
-    "REBUILDING": "Wait, and stop no other node.",
-    "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
-    "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
-    "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",
-    "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
-    "TOO_FEW_NODES": "Add or uncordon nodes, or lower the factor with `ringhold cluster set rf=N`.",
-    "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
-    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
-}
-"""What to do about each reason of a HealthProblem. Commands stand in backticks."""
 
 EFFECTS: Final = {
     "cordon": "The node keeps its replicas and gets no new ones.",
@@ -107,7 +73,7 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
     return page(
         "overview",
         cluster=cluster,
-        advice=ADVICE,
+        advice=HEALTH_ADVICE,
         transactions=cluster.status.feature_level >= TRANSACTIONS_LEVEL and cluster_transactions(cluster.status),
         notes=[line.plain.strip() for line in lines if line.style != "dim"],
         quotas=await listed_quotas(visit),
