@@ -21,6 +21,7 @@ from ..ring.access import AccessRules
 from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp
+from .admin.cluster_health import missing_nodes, planned_copies
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.quota_commands import QuotaCommands
 from .admin.quota_sums import QuotaSums
@@ -133,6 +134,7 @@ class RunningNode:
         self._is_left_behind = False
         """Whether the cluster has a newer topology, which this node can't adopt because its disk is stalled."""
         self.is_draining = False
+        self._planned_copies = 0
         """Whether this node refuses new requests because it is stopping."""
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
         self.topology_store = store = TopologyStore(
@@ -348,10 +350,12 @@ class RunningNode:
 
     def reason_not_caught_up(self) -> str:
         """Why this node can't serve, or can't stand in for another one that stops; empty if it can."""
-        if reason := self.reason_not_ready() or self._catching_up.waiting_for():
+        if reason := self.reason_not_ready():
             return reason
         if self.replication.liveness.is_own_disk_stalled:
             return DISK_IS_STALLED
+        if reason := self._catching_up.waiting_for():
+            return reason
         return "" if self.topology_contact.are_rules_current() else "it can't confirm its access rules"
 
     @property
@@ -383,6 +387,8 @@ class RunningNode:
         )
         described.load.CopyFrom(self.administration.activity_log.key_load.report(self._clock.now()))
         described.catching_up.update(self._catching_up.applied_indexes_behind())
+        for led in described.led_groups:
+            led.voters_behind.update(self._catching_up.voters_behind(led.group))
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()
@@ -545,6 +551,15 @@ class RunningNode:
         if own is not None and own.state is NodeState.REMOVED:
             self.begin_drain()  # the other nodes refuse its connections, so requests would only fail
         self._connect_to_members()
+        self._warn_of_fewer_copies(topology)
+
+    def _warn_of_fewer_copies(self, topology: Topology) -> None:
+        """A scale-down by an orchestrator shows no plan and asks for no confirmation."""
+        copies = planned_copies(topology)
+        if copies < self._planned_copies:
+            for _, _, message in missing_nodes(topology):
+                self._parts.warn("too_few_nodes", copies=copies, reason=message)
+        self._planned_copies = copies
 
     def _connect_to_members(self) -> None:
         """Connect to all other nodes of the topology, and disconnect from all that are REMOVED."""

@@ -98,3 +98,5 @@ PRECISE_CONFLICTS_LEVEL = 5
 """A prepared write conflicts with a transaction's index query only if it affects the examined ranges."""
 DESCENDING_LEVEL = 5
 """Indexes can have descending fields."""
+LAG_REPORTS_LEVEL = 5
+"""A node that supports this level reports its lag, whatever the level of its cluster."""

@@ -346,6 +346,8 @@ class NodeStatus:
     * `feature_level_max`: the highest feature level that the node supports, or 0 if the responding node does not report
       levels.
     * `outcomes`, `transactions`: None if this node or the responding node is too old to report them.
+    * `entries_behind`: the committed log entries that the node's voting replicas are known to lack, ignoring ordinary
+      lag of a few seconds. It is None if this node or the responding node is too old to report lag.
     """
 
     node: Node
@@ -367,6 +369,7 @@ class NodeStatus:
     feature_level_max: int = 0
     outcomes: OutcomeTables | None = None
     transactions: WaitingTransactions | None = None
+    entries_behind: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,24 +10,26 @@ from math import inf
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
 from ..raft.configuration import is_quorum
+from ..raft.standing import Standing
 from ..replication.replication import Replication
 from .cluster_health import counted, listed
+from .replica_survey import knows_leader
 
 PATIENCE_S = 90.0
 """How long a node waits for links to living peers, and for groups without a majority. After that their absence is the
 failure of others. Lower: a name that DNS has cached with its old address counts as such a failure. Higher: after a
 restart, the partitions that have a majority get no clients for longer."""
 
-LAG_S_MAX = 5.0
-"""A replica that has not been current for this long makes the cluster DEGRADED. Lower: ordinary lag under full load
-does so too. Higher: writes can pause for longer when the next node stops."""
+ANNOUNCEMENT_S = 30.0
+"""How long peers hear that a probe has found this node behind. It must exceed the interval between two probes."""
 
 
 class CatchingUp:
-    """Judges the local replicas when it is asked. It sends nothing.
+    """Judges the local replicas when it is asked.
 
     Once the node has caught up, elections and moves do not count against it, because one failure elsewhere causes these
-    on all nodes at once. It starts over if it is cut off, or loses a replica that it had.
+    on all nodes at once. It starts over if it is cut off, or loses a replica that it had. Later lag counts
+    against only one node at a time.
     """
 
     def __init__(self, *, context: NodeContext, replication: Replication, is_alive: Callable[[str], bool]) -> None:
@@ -40,14 +42,12 @@ class CatchingUp:
         self._waiting_since: float | None = None
         self._held: set[int] | None = None
         """The groups with a voter here since the node has caught up. None until then."""
-        self._cut_off_at = -inf
-        self._lag_s_max = LAG_S_MAX * context.settings.timeout_factor
 
     def waiting_for(self) -> str:
         """Why no other node may stop now; empty if one may. Requires that the node serves."""
         topology, now = self._store.topology, self._clock.now()
         if self._liveness.is_isolated:
-            self._held, self._waiting_since, self._cut_off_at = None, None, now
+            self._held = self._waiting_since = None
             return "it has no connection to other nodes"
         targeted = [group for group in topology.groups if self._node_id in topology.targets_of(group)]
         voting = {group for group in self._replica_set.replicas if self._is_voter(group)}
@@ -58,19 +58,47 @@ class CatchingUp:
             if reason := self._what_is_missing(topology, targeted, is_patient=now - self._waiting_since < PATIENCE_S):
                 return reason
         self._held, self._waiting_since = voting.intersection(targeted), None
-        return ""
+        return self._later_lag(topology, self._held, now)
+
+    def _later_lag(self, topology: Topology, held: Iterable[int], now: float) -> str:
+        """Under overload every node can be behind in some group, and clients would find no ready node.
+
+        One unready node is enough to pause a rollout, so only the one with the lowest id reports its lag.
+        """
+        replicas = self._replica_set.replicas
+        behind = [
+            group
+            for group in held
+            if not self._is_working(group) and self._may_have_majority(topology, group)
+            if not replicas[group].support.is_disk_full  # enlarging the disk may need a rollout
+        ]
+        self._liveness.announce_fallen_behind(until=now + ANNOUNCEMENT_S if behind else -inf)
+        if not behind or any(peer < self._node_id for peer in self._liveness.peers_fallen_behind()):
+            return ""
+        return f"{counted(behind, 'replica has', 'replicas have')} fallen behind"
 
     def applied_indexes_behind(self) -> dict[int, int]:
-        """The applied index of each replica that is not known to have caught up, by group; 0 if it is not open yet."""
+        """The applied index of each replica that is not working, by group; 0 if it is not open yet."""
         topology, replicas = self._store.current, self._replica_set.replicas
         if topology is None:
             return {}
-        since = self._clock.now() - self._lag_s_max
         return {
             group: replicas[group].applied_index if group in replicas else 0
             for group in topology.groups
             if group in replicas or self._node_id in topology.targets_of(group)
-            if not self._has_caught_up(group, since)
+            if not self._is_working(group)
+        }
+
+    def voters_behind(self, group: int) -> dict[str, int]:
+        """The entries that voters lack, by node id, for a group that this node leads.
+
+        The other reasons against a voter are left to its own node to report, because each election causes them briefly.
+        """
+        leader, now = self._replica_set.replicas[group], self._clock.now()
+        return {
+            node: leader.entries_behind(node)
+            for node in leader.configuration.voting_nodes
+            if leader.standing_of(node, now) in (Standing.BEHIND, Standing.DISK_FULL)
         }
 
     def _what_is_missing(self, topology: Topology, targeted: Iterable[int], *, is_patient: bool) -> str:
@@ -84,8 +112,7 @@ class CatchingUp:
         behind = [
             group
             for group in {*targeted, *followed}
-            if not self._has_caught_up(group, self._cut_off_at)
-            and (is_patient or self._may_have_majority(topology, group))
+            if not self._is_working(group) and (is_patient or self._may_have_majority(topology, group))
         ]
         if behind:
             return f"{counted(behind, 'replica has', 'replicas have')} not caught up"
@@ -111,19 +138,13 @@ class CatchingUp:
         replica_set = self._replica_set
         return replica_set.is_healthy(group) and self._node_id in replica_set.replicas[group].configuration.voting_nodes
 
-    def _has_caught_up(self, group: int, since: float) -> bool:
-        """Whether the replica has applied all that was committed at some moment after `since`."""
-        if not self._is_voter(group):
-            return False
-        replica = self._replica_set.replicas[group]
-        if replica.is_leader:
-            return replica.has_applied_current_term
-        as_of = replica.staleness_bound.as_of(replica.applied_index)
-        return as_of is not None and as_of > since
+    def _is_working(self, group: int) -> bool:
+        replica = self._replica_set.replicas.get(group)
+        return replica is not None and replica.standing_of(self._node_id, self._clock.now()) is Standing.WORKING
 
     def _may_have_majority(self, topology: Topology, group: int) -> bool:
         replica = self._replica_set.replicas.get(group)
-        if replica is not None and replica.leader is not None:
+        if replica is not None and knows_leader(replica, self._clock.now()):
             return True
 
         def is_up(node: str) -> bool:

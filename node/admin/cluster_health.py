@@ -38,6 +38,12 @@ HEALTHY = cluster_pb2.CLUSTER_HEALTH_HEALTHY
 DEGRADED = cluster_pb2.CLUSTER_HEALTH_DEGRADED
 NOT_SERVING = cluster_pb2.CLUSTER_HEALTH_NOT_SERVING
 
+RISKS = {
+    1: "with a single copy of the data, losing one disk loses the data",
+    2: "with two copies of the data, reads and writes stop if either node does",
+}
+"""By the number of replicas of a partition."""
+
 LEADERSHIP_BLOCKERS = {
     DRAINING: ("NODE_STOPPING", "stopping"),
     SYNC_STUCK: ("SYNC_STUCK", "waiting for the disk"),
@@ -73,22 +79,33 @@ class ClusterReport:
     def lagging(self) -> Mapping[tuple[str, int], int]:
         """By (node id, group), the committed entries that a voter which is catching up still has to apply.
 
-        The number is 0 if it is unknown: the leader has just changed, or its release doesn't report a commit index.
+        These are the verdicts of `Replica.standing_of` on the voter's own node and on its leader. The number is 0 if it
+        is unknown: the leader has just changed, or its release doesn't report a commit index.
         """
         leaders = {led.group: led for each in self.descriptions.values() for led in each.led_groups}
-        lagging = {}
+        lagging = {(node, group): count for group, led in leaders.items() for node, count in led.voters_behind.items()}
         for node, described in self.descriptions.items():
-            if node in self.stalled:  # it makes no progress, which is a problem of its own
-                continue
             for group, applied_index in described.catching_up.items():
                 led = leaders.get(group)
-                if group not in self.led or node not in self.voters_of(group) or (node, group) in self.unhealthy:
-                    continue
                 if led is None or not led.HasField("commit_index"):
                     lagging[node, group] = 0
                 elif applied_index < led.commit_index:
                     lagging[node, group] = led.commit_index - applied_index
-        return lagging
+        storing = self.descriptions.keys() - self.stalled  # the other nodes have problems of their own
+        return {
+            (node, group): count
+            for (node, group), count in lagging.items()
+            if node in storing and group in self.led
+            if node in self.voters_of(group) and (node, group) not in self.unhealthy
+        }
+
+    @cached_property
+    def entries_behind(self) -> Counter[str]:
+        """The sum of `lagging` for each node in it."""
+        entries: Counter[str] = Counter()
+        for (node, _), count in self.lagging.items():
+            entries[node] += count
+        return entries
 
     @cached_property
     def stalled(self) -> frozenset[str]:
@@ -307,11 +324,11 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
 
 def lag_problems(report: ClusterReport) -> Iterator[Problem]:
     """If another node stopped now, writes would wait until these nodes have caught up."""
-    entries: Counter[str] = Counter()
-    for (node_id, _), count in report.lagging.items():
-        entries[node_id] += count
+    entries, full = report.entries_behind, nodes_with_blocker(report, DISK_FULL)
     names = []
     for node in report.topology.nodes:
+        if node.name in full:  # waiting does not help it
+            continue
         if entries[node.id]:
             behind = counted(range(entries[node.id]), "log entry", "log entries")
             names.append(f"{node.name} ({behind} behind)")
@@ -417,8 +434,15 @@ def missing_nodes(topology: Topology) -> Iterator[Problem]:
         return
     cordoned = [node.name for node in topology.nodes if node.state in ELIGIBLE_STATES and node.cordoned]
     suffix = f"; cordoned: {listed(cordoned)}" if cordoned else ""
+    if risk := RISKS.get(planned_copies(topology)):
+        suffix += f"; {risk}"
     can = counted(eligible, "node can", "nodes can")
     yield DEGRADED, "TOO_FEW_NODES", f"the replication factor is {wanted}, but only {can} hold replicas{suffix}"
+
+
+def planned_copies(topology: Topology) -> int:
+    """The fewest replicas that a partition has once all moves are complete."""
+    return min(map(len, topology.targets))
 
 
 def missing_hosts(topology: Topology) -> Iterator[Problem]:

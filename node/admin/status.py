@@ -8,6 +8,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRe
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
+from ...ring.feature_levels import LAG_REPORTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..backups.last_backup import newest_backup, reported_points
 from ..gateway.routing.leader_cache import LeaderCache
@@ -143,10 +144,7 @@ class ClusterStatusCollector:
             cluster_id=topology.cluster_id,
             epoch=topology.epoch,
             nodes=[
-                encode_node_status(
-                    topology, encode_node(topology, node, members.get(node.id)), descriptions.get(node.id)
-                )
-                for node in topology.nodes
+                encode_node_status(report, encode_node(topology, node, members.get(node.id))) for node in topology.nodes
             ],
             unavailable_partitions=report.unavailable_partitions,
             lost_partitions=report.lost_partitions,
@@ -187,11 +185,11 @@ class ClusterStatusCollector:
         return {member.node.id: member for member in self._members()}
 
 
-def encode_node_status(
-    topology: Topology, node: cluster_pb2.Node, described: DescribeReply | None
-) -> cluster_pb2.NodeStatus:
+def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster_pb2.NodeStatus:
+    topology, described = report.topology, report.descriptions.get(node.id)
     if described is None:
         return cluster_pb2.NodeStatus(node=node, reachable=False)
+    is_lag_known = described.feature_level_max >= LAG_REPORTS_LEVEL or node.id in report.entries_behind
     return cluster_pb2.NodeStatus(
         node=node,
         reachable=True,
@@ -217,6 +215,7 @@ def encode_node_status(
         insecure=described.insecure,
         outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
         transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,
+        entries_behind=report.entries_behind[node.id] if is_lag_known else None,
     )
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from ...gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
 from ...gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
+from ...gossip.core.member import Member, MemberState
 from ...gossip.core.membership import Membership
 from ...gossip.core.wire import encode
 from ...gossip.ports import GossipTransport as GossipExchange
@@ -135,7 +136,7 @@ class ClusterMembership:
         match event:
             case ReportChange(before, after) if after is not None and after.node.id != self._node_id:
                 if before is None or before.state is not after.state:
-                    self._context.log("member_state_changed", name=after.node.name, state=after.state.name)
+                    self._log_state(after)
                 self._publish(event)
                 self.topology_follower.wake()
             case ReportConflict(other):
@@ -160,6 +161,12 @@ class ClusterMembership:
                 self._handle_old_disk(reported)
             case ReportOldDisk(report):
                 self._handle_old_disk(decode_report(report))
+
+    def _log_state(self, member: Member) -> None:
+        if member.state is MemberState.DEAD:
+            self._context.warn("member_state_changed", name=member.node.name, state=member.state.name)
+        else:
+            self._context.log("member_state_changed", name=member.node.name, state=member.state.name)
 
     def _handle_old_disk(self, reported: ReportedPosition) -> None:
         conflict = conflict_with_reported_position(self._own, reported, is_blank=self._has_no_replicas)

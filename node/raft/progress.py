@@ -4,6 +4,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from math import inf
 
+from .standing import LagClock
+
 ENTRIES_PER_MESSAGE_MAX = 64
 BYTES_PER_MESSAGE_MAX = 256 * 1024
 BYTES_IN_FLIGHT_MAX = 1024 * 1024
@@ -69,6 +71,7 @@ class Progress:
     pending_snapshot_until: float = -inf
     """The snapshot counts as aborted if there is no progress until then."""
     gain: Gain = field(default_factory=lambda: Gain(lag_min=inf))
+    lag: LagClock = field(default_factory=LagClock)
     _in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """Last index and size of each message."""
     _bytes_in_flight: int = 0

@@ -42,6 +42,7 @@ from .messages import (
 from .progress import BYTES_PER_MESSAGE_MAX, ENTRIES_PER_MESSAGE_MAX, STORED_ENTRIES_IN_FLIGHT_MAX, Progress
 from .read_index import ReadIndexRounds
 from .retention import LogRoom, Retention
+from .standing import LAG_S_MAX, Standing
 from .states import (
     CommittedEntry,
     LogClock,
@@ -170,6 +171,8 @@ class Replica(Generic[Pending]):
         self.replicated_index = 0
         """Every member has the log durably up to here, or gets a snapshot instead."""
         self.staleness_bound = StalenessBound()
+        self._led_at = -inf
+        """When this replica last served as the leader, so that its rows were current."""
         self._log_clock = LogClock(recovered.log_time_ms)
         self._taken_index = recovered.applied_index
         """`take_committed` has returned the entries up to here."""
@@ -492,6 +495,8 @@ class Replica(Generic[Pending]):
             return None
         state = self.leader_state
         if state is not None:
+            if self.has_applied_current_term:
+                self._led_at = now
             self._tick_leader(state, now)
             ready = self._take_ready()
             if ready is None:
@@ -895,7 +900,7 @@ class Replica(Generic[Pending]):
         if leader_commit > commit_index:
             # After the last entry of the message the logs may differ (figure 2, AppendEntries, rule 5).
             self.commit_index = max(commit_index, min(leader_commit, last_new))
-        if sent_after is not None and leader_commit <= last_new and not message.without_lease:
+        if sent_after is not None and not message.without_lease:
             self.staleness_bound.record(leader_commit, sent_after, self.applied_index)
         if not message.commit_only:
             self._reply(source, message, APPEND_RESPONSE, index=max(last_new, self.commit_index))
@@ -1028,6 +1033,7 @@ class Replica(Generic[Pending]):
             if progress.pending_snapshot_index is not None:
                 progress.clear_pending_snapshot(now)
             progress.is_disk_full = bool(can_spare_full_disks) and node in full_disks
+            progress.lag.observe(progress.match, self.commit_index, now)
             self._tick_member(state, node, progress, now)
         self._advance_membership(state, now)
 
@@ -1315,25 +1321,79 @@ class Replica(Generic[Pending]):
     def is_removable_voter(self, node: str, now: float) -> bool:
         """Whether this replica leads, and a majority of the other voters is alive and has caught up."""
         others = [voter for voter in self.configuration.voting_nodes if voter != node]
-        return sum(self.has_caught_up(voter, now) for voter in others) > len(others) // 2
+        return sum(self.is_in_step(voter, now) for voter in others) > len(others) // 2
 
     def promotable_learners(self, now: float) -> list[str]:
         """The nodes of this leader's learners that have caught up."""
-        return [each.node_id for each in self.configuration.learners if self.has_caught_up(each.node_id, now)]
+        return [each.node_id for each in self.configuration.learners if self.is_in_step(each.node_id, now)]
 
-    def has_caught_up(self, node: str, now: float) -> bool:
-        """Whether this replica leads, and a member supports it and lacks no more than one message can hold."""
-        state = self.leader_state
-        if state is None:
+    def standing_of(self, node: str, now: float) -> Standing:
+        """Whether a member can stand in for a failed one, as far as this replica knows (standing.py).
+
+        A replica knows most about itself. A leader knows the logs of the others, and a follower only their heartbeats.
+        """
+        support, state = self.support, self.leader_state
+        current_since = now - LAG_S_MAX * support.timeout_factor
+        if node == self.node_id:
+            standing = self._own_standing(current_since)
+        elif node in support.stalled_disks:  # in a quiet group it lacks little, but would acknowledge nothing
+            standing = Standing.DISK_STALLED
+        elif state is not None:
+            standing = self._follower_standing(state, node, current_since, now)
+        else:
+            standing = Standing.WORKING if support.is_connected(node, now) else Standing.UNREACHABLE
+        if standing is Standing.WORKING and node not in self.configuration.voting_nodes:
+            return Standing.NOT_VOTING
+        return standing
+
+    def _own_standing(self, current_since: float) -> Standing:
+        if self.support.is_disk_stalled:
+            return Standing.DISK_STALLED
+        if not self.is_healthy:
+            return Standing.REBUILDING
+        if self.has_applied_current_term or self._led_at > current_since:
+            return Standing.WORKING
+        as_of = self.staleness_bound.as_of(self.applied_index)
+        return Standing.WORKING if as_of is not None and as_of > current_since else Standing.BEHIND
+
+    def _follower_standing(self, state: LeaderState[Pending], node: str, current_since: float, now: float) -> Standing:
+        progress = state.progress.get(node)
+        if progress is None:
+            return Standing.UNREACHABLE
+        if progress.is_disk_full and node in self.support.full_disks:
+            return Standing.DISK_FULL
+        if progress.match < self.commit_index and progress.lag.behind_since <= current_since:
+            return Standing.BEHIND
+        if not progress.match or self._supported_until(state, node) <= now:
+            return Standing.UNREACHABLE
+        return Standing.REBUILDING if progress.needs_snapshot or progress.is_lost else Standing.WORKING
+
+    def working_voters(self, now: float) -> int:
+        """The number of working replicas, in the weaker half of a joint configuration."""
+        return min(
+            sum(self.standing_of(node, now) is Standing.WORKING for node in half.voting_nodes)
+            for half in self.configuration.halves
+        )
+
+    def entries_behind(self, node: str) -> int:
+        """The committed entries that another member lacks; 0 unless this replica leads."""
+        state, progress = self.leader_state, self._progress_of(node)
+        if state is None or progress is None:
+            return 0
+        # A new leader does not know what a silent member has. It lacks at least the entries of this term.
+        return max(0, self.commit_index - (progress.match or state.term_start_index - 1))
+
+    def is_in_step(self, node: str, now: float) -> bool:
+        """Whether this replica leads, and its quorum can start to depend on a member without pausing writes.
+
+        The member must be working, except that it need not vote yet, and must lack at most one message right now.
+        """
+        if not self.is_leader:
             return False
         if node == self.node_id:
             return True
-        progress = state.progress.get(node)
-        if progress is None or progress.needs_snapshot or progress.is_lost or self._supported_until(state, node) <= now:
-            return False
-        if node in self.support.stalled_disks:  # in a quiet group it lacks little, but would acknowledge nothing
-            return False
-        return progress.match > 0 and progress.match + ENTRIES_PER_MESSAGE_MAX >= self.commit_index
+        is_working = self.standing_of(node, now) in (Standing.WORKING, Standing.NOT_VOTING)
+        return is_working and self.entries_behind(node) <= ENTRIES_PER_MESSAGE_MAX
 
     def has_quorum_with_disk_space(self, now: float) -> bool:
         """Whether this replica leads, and a majority of the voters has caught up and has free disk space.
@@ -1346,7 +1406,7 @@ class Replica(Generic[Pending]):
         def can_store(node: str) -> bool:
             if node == self.node_id:
                 return not self.support.is_disk_full
-            return node not in full_disks and self.has_caught_up(node, now) and self.match_index(node) >= index
+            return node not in full_disks and self.is_in_step(node, now) and self.match_index(node) >= index
 
         return self.is_leader and self.configuration.has_quorum(can_store)
 
@@ -1387,7 +1447,7 @@ class Replica(Generic[Pending]):
     def _leave_joint(self, state: LeaderState[Pending], now: float) -> None:
         """Every leader that finds a committed joint configuration ends it, whoever began it (section 4.3)."""
         remaining = self.configuration.without_outgoing()
-        if not remaining.has_quorum(lambda node: self.has_caught_up(node, now)):
+        if not remaining.has_quorum(lambda node: self.is_in_step(node, now)):
             return  # a leaving voter may have one of the last copies of the rows
         if self.node_id not in remaining.voting_nodes:
             # The caller transfers the leadership, which interrupts requests for less time than an election.

@@ -140,6 +140,10 @@ class Support:
         """Whether the disk of this node stores nothing (replication/disk_health.py)."""
         self.stalled_disks: set[str] = set()
         """The peers whose newest heartbeats say so of their disks."""
+        self.fallen_behind_until = -inf
+        """Until when heartbeats say that the readiness probe has found this node behind (admin/catching_up.py)."""
+        self.peers_fallen_behind: set[str] = set()
+        """The peers whose newest heartbeats say so."""
         self.usual_sync_s = 0.0
         """How long a sync of this node takes; 0 if that is unknown."""
         self.usual_syncs_s: dict[str, float] = {}
@@ -161,6 +165,7 @@ class Support:
             support_epoch=given.epoch,
             disk_full=self.is_disk_full,
             disk_stalled=self.is_disk_stalled,
+            fallen_behind=now < self.fallen_behind_until,
             usual_sync_us=ceil(self.usual_sync_s * 1e6),
             clock_may_stop=self.may_clock_stop,
         )
@@ -180,6 +185,7 @@ class Support:
             given.generation, given.last_received = heartbeat.generation, 0
         self._record_support_from(peer, heartbeat)
         update_membership(self._stoppable_clocks, peer, is_in=heartbeat.clock_may_stop)
+        update_membership(self.peers_fallen_behind, peer, is_in=heartbeat.fallen_behind)
         if peer in self.broken_links:  # the peer's leaders could not work with this node, and must be replaced
             return is_restarted
         if now >= given.until:

@@ -183,12 +183,14 @@ class Rebalancer:
             return False
         collected = await self._placement_collector.collect(topology)
         steps = next_steps(topology, collected.unsettled, self._is_alive, collected.copy_room())
-        await asyncio.gather(*(self._execute(step, topology.epoch) for step in steps))
+        await asyncio.gather(*(self._execute(step, topology) for step in steps))
         await self._settle(collected)
         return bool(steps) or not topology.is_settled
 
-    async def _execute(self, step: MembershipStep, epoch: int) -> None:
-        request = ChangeReplicasRequest(group=step.group, epoch=epoch, configuration_index=step.configuration_index)
+    async def _execute(self, step: MembershipStep, topology: Topology) -> None:
+        request = ChangeReplicasRequest(
+            group=step.group, epoch=topology.epoch, configuration_index=step.configuration_index
+        )
         if isinstance(step, AddLearner):
             request.add = step.node
         else:
@@ -196,7 +198,8 @@ class Rebalancer:
         reply = await self._placement_collector.change_replicas(step.leader, request)
         if reply.is_appended:
             event = "replica_addition_started" if request.add else "replica_removal_started"
-            self._log(event, group=step.group, node_id=step.node)
+            node = topology.node(step.node)
+            self._log(event, group=step.group, name=node.name if node else step.node, node_id=step.node)
 
     async def _settle(self, collected: CollectedPlacements) -> None:
         """Commit which groups and nodes are settled, unless the topology has changed since the round began."""

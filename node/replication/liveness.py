@@ -68,6 +68,14 @@ class Liveness:
         """Whether the peer is alive, but stores nothing."""
         return self.was_peer_stalled(peer_id) and self.is_peer_alive(peer_id)
 
+    def announce_fallen_behind(self, until: float) -> None:
+        """Tell the peers until this time that replicas of this node are behind."""
+        self._support.fallen_behind_until = until
+
+    def peers_fallen_behind(self) -> list[str]:
+        """The live peers that announce the same."""
+        return list(filter(self.is_peer_alive, self._support.peers_fallen_behind))
+
     def _hears(self, peer_id: str, now: float) -> bool:
         """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""
         if peer_id in self._support.broken_links:

@@ -148,5 +148,5 @@ class MembershipChanges:
 def spread_of(leader: Replica[PendingCommand], topology: Topology, now: float) -> Spread:
     voters = leader.configuration.voting_nodes
     return Spread(
-        topology=topology, group=leader.group, voters=voters, is_able=lambda node: leader.has_caught_up(node, now)
+        topology=topology, group=leader.group, voters=voters, is_able=lambda node: leader.is_in_step(node, now)
     )

@@ -12,6 +12,7 @@ from support.virtual_time import pass_time
 
 from ringhold.node.admin.catching_up import PATIENCE_S
 from ringhold.node.admin.cluster_health import HEALTHY
+from ringhold.node.admin.replica_survey import survey_replicas
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long
@@ -81,9 +82,32 @@ def test_the_cluster_is_degraded_until_a_returned_node_has_caught_up(absence: st
             found = await problems(cluster, gateway)
             assert re.fullmatch(rf"1 node is catching up: {late.name} \(\d+ log entr\w+ behind\)", found["CATCHING_UP"])
             assert "2 of 3 replicas" in found["UNDER_REPLICATED"]
+        assert (reason(first), reason(second)) == ("", "")
+        assert reason(late)
+        survey = await survey_replicas(cluster.topology, late.node.replication, late.node_id, late.clock)
+        assert survey.under_replicated == cluster.topology.partitions
         await cluster.heal()
         await pass_time(5)
         assert await problems(cluster, first) == {}
+
+    assert run_script(script).violations == []
+
+
+def test_lag_on_all_nodes_makes_only_one_unready() -> None:
+    """That pauses a rollout, and leaves the other nodes to the clients."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        await all_catch_up(cluster)
+        for machine in cluster.machines:
+            cluster.isolate(machine, Channel.RAFT)
+        await cluster.leave_entry_uncommitted(cluster.leader_first()[0])
+        await pass_time(10)
+        reasons = [reason(each) for each in cluster.machines]
+        assert all("fallen behind" in each for each in reasons), reasons
+        await pass_time(1)  # less than the two failed probes that make a pod unready
+        assert sum(bool(reason(each)) for each in cluster.machines) == 1
+        await cluster.heal()
+        await all_catch_up(cluster)
 
     assert run_script(script).violations == []
 

@@ -96,15 +96,16 @@ def status_table(
 
 
 def nodes_table(status: "ClusterStatus", wide: bool) -> "RenderableType":
-    """All nodes that are not removed. Without `wide`, the table fits 80 characters."""
-    columns = {name: column for name, column in COLUMNS.items() if wide or not column[0]}
+    """All nodes that are not removed. Without `wide`, zones and lag, the table fits 80 characters."""
+    nodes = [each for each in status.nodes if each.node.state != "REMOVED"]
+    has_values = {"zone": any(each.node.zone for each in nodes), "behind": any(each.entries_behind for each in nodes)}
+    columns = {name: column for name, column in COLUMNS.items() if wide or not column[0] or has_values.get(name)}
     table = borderless_table()
     for name, (_, is_figure, _) in columns.items():
         table.add_column(name, justify="right" if is_figure else "left")
-    for each in status.nodes:
-        if each.node.state != "REMOVED":
-            cells = [text(each) if each.reachable or not is_figure else "-" for _, is_figure, text in columns.values()]
-            table.add_row(*(styled(cell, STYLES.get(cell, "")) for cell in cells))
+    for each in nodes:
+        cells = [text(each) if each.reachable or not is_figure else "-" for _, is_figure, text in columns.values()]
+        table.add_row(*(styled(cell, STYLES.get(cell, "")) for cell in cells))
     return table
 
 
@@ -280,6 +281,7 @@ COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "zone": (True, False, lambda each: each.node.zone or "-"),
     "leads": (False, True, lambda each: str(each.partitions_led)),
     "replicas": (False, True, lambda each: str(each.replicas)),
+    "behind": (True, True, lambda each: "-" if each.entries_behind is None else str(each.entries_behind)),
     "keys": (False, True, lambda each: str(each.keys)),
     "bytes": (False, True, lambda each: size_text(each.bytes)),
     "outcomes": (True, True, lambda each: str(each.outcomes.count) if each.outcomes else "-"),
@@ -288,7 +290,7 @@ COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "certificate": (True, True, lambda each: certificate_text(each.certificate_expires_in_s)),
     "up": (False, True, lambda each: uptime_text(each.uptime_s)),
 }
-"""The columns of the node table: whether only `--wide` shows it, whether it needs an answer of the node, its text."""
+"""The columns of the node table: whether it is hidden by default, whether it needs an answer of the node, its text."""
 
 
 def settings_view(status: "ClusterStatus", only: str | None = None) -> OutputView:

@@ -262,3 +262,21 @@ def test_a_joint_group_needs_a_majority_of_each_half() -> None:
     assert (report.stalled_partitions, min(report.working_replicas)) == ([], 3)
     joint = replace(report, joint_halves={1: ("cde", "abc")})
     assert (joint.stalled_partitions, min(joint.working_replicas)) == ([0], 1)
+
+
+@pytest.mark.parametrize(("nodes", "risk"), [("a", "a single copy"), ("ab", "two copies")])
+def test_too_few_copies_are_named_unless_they_are_wanted(nodes: str, risk: str) -> None:
+    """The replication factor says what the operator wants."""
+    health, problems = judge_health(report_of(Case(DEGRADED, topology=topology(nodes))))
+    assert health == cluster_pb2.CLUSTER_HEALTH_DEGRADED
+    assert risk in problems[-1].message
+    assert judge_health(report_of(Case(HEALTHY, topology=topology(nodes, wanted=len(nodes)))))[1] == []
+
+
+@pytest.mark.parametrize(("blockers", "reason"), [({}, "CATCHING_UP"), ({"b": "disk full"}, "DISK_FULL")])
+def test_the_verdict_of_a_leader_counts(blockers: dict[str, str], reason: str) -> None:
+    """A follower that runs an earlier release says nothing about its own lag."""
+    report = report_of(Case(DEGRADED, blockers=blockers))
+    report.descriptions["a"].led_groups[1].voters_behind["b"] = 7
+    assert {each.reason for each in judge_health(report)[1]} == {"UNDER_REPLICATED", reason}
+    assert report.entries_behind == {"b": 7}

@@ -14,6 +14,7 @@ from ringhold.api.client._core.wire import result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.node.admin.cluster_health import ClusterReport
 from ringhold.node.admin.status import encode_node_status
 from ringhold.node.statemachine.operations import Command
 from ringhold.node.statemachine.steps import part_id
@@ -63,5 +64,5 @@ async def test_a_part_is_shown_until_its_home_answers() -> None:
 
 def test_an_earlier_release_reports_no_transactions() -> None:
     """Its status has none, instead of zeros."""
-    node = encode_node_status(None, cluster_pb2.Node(name="old"), DescribeReply())
+    node = encode_node_status(ClusterReport(None, {"old": DescribeReply()}, ()), cluster_pb2.Node(id="old", name="old"))
     assert cluster_transactions(result_of(ClusterStatus, cluster_pb2.StatusResponse(nodes=[node]))) is None
