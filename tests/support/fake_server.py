@@ -313,6 +313,7 @@ class FakeCluster:
                 reachable=True,
                 partitions_led=sum(leader == number for leader in self.leaders.values()),
                 engine="dict",
+                entries_behind=0,
             )
             for number in range(len(self.nodes))
         ]

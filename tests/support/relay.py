@@ -11,7 +11,7 @@ READ_BYTES = 64 * 1024
 class Relay:
     """Forwards all connections in both directions. While `is_silent`, connections stay open but bytes are dropped.
 
-    A connection that has carried the bytes `spared` is never silent.
+    A connection that has carried the bytes `spared` is never silent. One that carries `refused` is closed.
     """
 
     def __init__(self, target_port: int, round_trip_s: float) -> None:
@@ -19,6 +19,7 @@ class Relay:
         self.connections = 0
         self.is_silent = False
         self.spared: bytes | None = None
+        self.refused: bytes | None = None
         self._spared_writers: set[asyncio.StreamWriter] = set()
         self._target_port = target_port
         self._round_trip_s = round_trip_s
@@ -54,6 +55,8 @@ class Relay:
         self._spawn(self._deliver(on_the_way, writer))
         with suppress(ConnectionError):
             while received := await reader.read(READ_BYTES):
+                if self.refused and self.refused in received:
+                    break
                 if self.spared and self.spared in received:
                     self._spared_writers |= {writer, back}
                 on_the_way.put_nowait((time.monotonic() + self._round_trip_s / 2, received))

@@ -33,8 +33,8 @@ def show_health(
     """Check whether the cluster is healthy.
 
     Prints the health and its reasons on one line. Exit code 0 (`HEALTHY`) means that every partition has a leader and
-    the configured number of replicas. This includes running moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED` and
-    `INDEX_FAILED`.
+    the configured number of working replicas, which vote, have a working disk and have caught up. This includes running
+    moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED` and `INDEX_FAILED`.
 
     Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
     configured, or a restore is unfinished.
@@ -58,10 +58,11 @@ def show_health(
 def status_or_outage(options: ClientOptions) -> "ClusterStatus":
     """The status of the cluster. If no node answers, the result is a status with the health NOT_SERVING."""
     from ...client import ClusterStatus, HealthProblem
+    from ..lag_probes import with_probed_lag
 
     try:
         with options.connect() as client:
-            return client.admin.status()
+            return with_probed_lag(client.admin.status(), options.connection().tls)
     except InvalidRequest:
         raise
     except RingholdError as error:
@@ -79,13 +80,15 @@ def status_or_outage(options: ClientOptions) -> "ClusterStatus":
 def show_status(
     options: ClientOptions,
     watch: Annotated[bool, option("--watch", "Poll once a second until the cluster is settled.")] = False,
-    wide: Annotated[bool, option("--wide", "Also show addresses, zone, engine and version.")] = False,
+    wide: Annotated[bool, option("--wide", "Also show addresses, engine and version.")] = False,
 ) -> None:
     """Show the cluster's health, its nodes and running moves.
 
     The cluster is settled when all replicas are in place and no node is joining or leaving; it can still be unhealthy.
     `keys` and `bytes` count only the partitions that a node leads. Counts under `transactions` are normal: every unique
     index value has a claim, and a decision stays open until its parts have finished.
+
+    The `zone` column appears if nodes have zones, and `behind` if a node is catching up. It counts log entries.
 
     A move is `waiting`, `copying`, `removing` the old replica, or `unknown` if its leader does not respond. The table
     omits removed nodes and queued snapshot transfers, which `-o json` lists. `--watch` tolerates outages as `node
