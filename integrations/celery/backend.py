@@ -204,7 +204,10 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
                 if not (self.always_retry and self.exception_safe_to_retry(error) and retries < self.max_retries):
                     raise
                 logger.warning("A call of the result backend is repeated: %s", error)
-                self.on_backend_retryable_error(error)
+                try:
+                    self.on_backend_retryable_error(error)
+                except Exception:  # as in Celery's own loop: the application's hook must not end the retries
+                    logger.exception("on_backend_retryable_error has failed; the call is repeated anyway")
             retries += 1
             pauses_ms = self.base_sleep_between_retries_ms, retries, self.max_sleep_between_retries_ms
             time.sleep(get_exponential_backoff_interval(*pauses_ms, full_jitter=True) / 1000)

@@ -205,6 +205,20 @@ def test_each_step_of_a_chord_is_repeated(app, ringhold_client):
 
 
 @pytest.mark.long
+def test_a_failing_hook_does_not_end_the_retries(app, caplog):
+    app.conf.result_backend_always_retry = True
+    app.backend.on_backend_retryable_error = lambda _error: 1 / 0
+    with LossyClient() as lossy:
+        app.backend.client = lossy
+        header_of(app, 1)
+        lossy.calls_left = 1
+        (task,) = tasks_of(app, 1)
+        app.backend.on_chord_part_return(task, "SUCCESS", 7)
+    assert bodies(app) == [[7]]
+    assert "ZeroDivisionError" in caplog.text
+
+
+@pytest.mark.long
 def test_the_body_waits_for_a_full_broker(app, monkeypatch):
     """It is sent again after the pause of task_publish_retry_policy."""
     from amqp.exceptions import MessageNacked
