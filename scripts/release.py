@@ -153,7 +153,9 @@ def build() -> None:
         version = version_of(source)
         print(f"Building {version} from commit {commit}, without uncommitted changes.", flush=True)
         build_distributions(source, work, target)
-        for wheel in sorted(target.glob("*.whl")):
+        wheels = sorted(target.glob("*.whl"))
+        run(sys.executable, source / "scripts" / "wheels.py", *wheels, cwd=work)
+        for wheel in wheels:
             write_sbom(wheel, source / "constraints.txt", work)
         build_chart(source, work, target / f"ringhold-chart-{version}.tgz")
         if builder is not None:
