@@ -100,3 +100,5 @@ DESCENDING_LEVEL = 5
 """Indexes can have descending fields."""
 LAG_REPORTS_LEVEL = 5
 """A node that supports this level reports its lag, whatever the level of its cluster."""
+PYTHON_PATTERNS_LEVEL = 5
+"""Every leader reads a compiled pattern as Python does."""

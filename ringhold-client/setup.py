@@ -23,7 +23,7 @@ EXTRAS_LEFT_OUT = {"rocksdb", "demo"}
 RING_MODULES = {"__init__", "access", "feature_levels", "hashing", "node", "topology"}
 """The other modules of `ringhold.ring` place replicas."""
 
-SAME_REQUIREMENTS = {"cryptography", "google-re2", "msgspec", "typing-extensions", "xxhash"}
+SAME_REQUIREMENTS = {"cryptography", "msgspec", "regex", "typing-extensions", "tzdata", "xxhash"}
 WIDER_REQUIREMENTS = [
     "googleapis-common-protos>=1.63",
     "grpcio>=1.62.3",

@@ -90,7 +90,7 @@ class FileLayout:
             if self.time_zone:
                 ZoneInfo(self.time_zone)
         except (LookupError, ValueError, OSError) as error:
-            advice = "write a name like UTC or Europe/Paris; a system without such names needs the package tzdata"
+            advice = "write a name like UTC or Europe/Paris"
             raise InvalidOptions(f"unknown time zone {self.time_zone}: {advice}") from error
         keys, indexes = list(dict.fromkeys(self.keys)), list(dict.fromkeys(self.indexes))
         quotes = self.quotes and Quotes(self.quotes)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.parsing import Filter
+from ...api._internal.filters.patterns import PatternTooCostly, too_costly
 from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api.limits import KIB, MIB
@@ -212,7 +213,7 @@ class AggregatePage:
         yield RECORD_WORK * len(rows) + sum(map(len, payloads)) // COPIES_PER_PARSE
         chosen = self._chosen(group, rows, payloads)
         if (wanted := self._spec.test.filter) is not None:
-            chosen = yield from _matching(wanted, values, chosen or [True] * len(rows))
+            chosen = yield from _matching(wanted, rows, values, chosen or [True] * len(rows))
         if chosen is not None:
             rows = list(compress(rows, chosen))
             values = list(compress(values, chosen))
@@ -245,17 +246,23 @@ def _values_in(group: int, payloads: Sequence[bytes]) -> list[bytes]:
     ]
 
 
-def _matching(wanted: Filter, values: Sequence[bytes], chosen: Sequence[bool]) -> Sliced[list[bool]]:
-    matching = []
+def _matching(
+    wanted: Filter, rows: Sequence[Row], values: Sequence[bytes], chosen: Sequence[bool]
+) -> Sliced[list[bool]]:
+    matching: list[bool] = []
     for value, is_chosen in zip(values, chosen, strict=True):
         document = wanted.reader.read_at_once(value) if is_chosen else None
         is_match, work = (None, 0) if document is None else wanted.test_flat(document)
-        if document is None:
-            is_match = is_chosen and (yield from wanted.matches_sliced(value))
-        else:  # the same with fewer generators
-            yield len(value) + work
-            if is_match is None:
-                is_match = yield from wanted.test(document)
+        try:
+            if document is None:
+                is_match = is_chosen and (yield from wanted.matches_sliced(value))
+            else:  # the same with fewer generators
+                yield len(value) + work
+                if is_match is None:
+                    is_match = yield from wanted.test(document)
+        except PatternTooCostly:
+            stored_key, _ = rows[len(matching)]
+            raise too_costly(stored_key[PREFIX_BYTES:]) from None
         matching.append(is_match)
     return matching
 

@@ -9,6 +9,7 @@ from functools import partial
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
+from ...api._internal.filters.patterns import PatternTooCostly, too_costly
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
@@ -110,7 +111,7 @@ class Examination:
             self._rows_per_read = ROWS_PER_READ if added < HELD_BYTES_MAX else 1
         return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
-    def test(  # noqa: C901 - a further generator would cost each record
+    def test(  # noqa: C901, PLR0912 - a further generator would cost each record
         self, candidates: Sequence[Candidate]
     ) -> Sliced[tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
@@ -149,6 +150,8 @@ class Examination:
                                 yield NEEDS_MEMORY if step is NEEDS_MEMORY else self._take_work(work)
                     except StopIteration as end:
                         is_match = end.value
+                    except PatternTooCostly:  # the keys that the user may not read were skipped before
+                        raise too_costly(pair.partition(END)[2] if spec.source.index else pair) from None
                 # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
                 if is_match and (not tests_entries or self._has_entries(pair, group, row)):
                     matches.append((pair, row if spec.result.with_records else b""))

@@ -9,7 +9,7 @@ from ...api._internal.documents.edits import work_to_check
 from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api._internal.documents.relations import field_relates
 from ...api._internal.filters.parsing import Filter, parse_filter
-from ...api._internal.filters.patterns import TextTooLong
+from ...api._internal.filters.patterns import PatternTooCostly
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api._internal.slicing import Sliced
@@ -339,7 +339,7 @@ class PatchingRehearsal(Rehearsal):
             raise TooMuchWork
         try:
             return (yield from self._filter_cost.counting(wanted.matches_sliced(value)))
-        except TextTooLong as error:  # it has grown since the record was found
+        except PatternTooCostly as error:  # it has grown since the record was found
             raise TooMuchWork from error
 
 

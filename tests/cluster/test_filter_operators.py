@@ -67,10 +67,12 @@ def test_an_index_serves_an_anchored_pattern_in_each_front(client, users, shared
 
 
 @pytest.mark.parametrize("text", [r"^Jo\w+$", "(?i)^i", "(?i)İ", r"b\Z", r"\B\w", r"s\b", "(?i)^an", "b$"])
-def test_through_a_collection_a_compiled_pattern_finds_what_python_finds(users, text):
+def test_a_compiled_pattern_finds_what_python_finds(client, users, text):
     pattern = re.compile(text)
     expected = sorted(filter(pattern.search, NAMES))
     assert names(users, {"name": pattern}) == names(users, {"name": {"$in": ["none", pattern]}}) == expected
+    plain = client.query({"name": pattern}, prefix="user/", allow_scan=True)
+    assert sorted(json.loads(each.value)["name"] for each in plain) == expected
     assert names(users, {"name": {"$not": pattern}}) == sorted(set(NAMES) - set(expected))
     assert users.query({"name": {"$regex": pattern}}, allow_scan=True).delete() == len(expected)
     assert names(users, {}) == sorted(set(NAMES) - set(expected))
@@ -88,17 +90,11 @@ def test_through_a_collection_size_and_type_test_the_loaded_value(client, users)
             names(users, wrong)
 
 
-def test_a_text_that_is_too_long_fails_the_call_at_once_and_changes_nothing(client, shared_three):
-    for number in range(6):  # so that each gateway asks other nodes
-        client.set(f"page/{number}/", json.dumps({"text": "x" * 300_000 + "tea and milk"}))
-    for node, number in zip(shared_three * 2, range(6), strict=True):
-        with Client([node.grpc], timeout=60) as one:
-            where = {"prefix": f"page/{number}/", "allow_scan": True}
-            query = one.query({"text": {"$regex": "tea.*milk"}}, **where)
-            for call in (query.count, query.delete, lambda: list(query)):  # noqa: B023
-                with pytest.raises(InvalidRequest, match="in bounded time"):
-                    call()
-            assert one.query({"text": {"$regex": "tea.{0,9}milk"}}, **where).delete() == 1
+def test_a_delete_spares_the_long_strings_that_python_finds(client):
+    for key, ending in (("kept", "é"), ("deleted", "!")):
+        client.set(f"page/{key}", json.dumps({"text": "x" * 100_000 + ending}))
+    assert client.query({"text": {"$not": re.compile(r"^\w+$")}}, prefix="page/", allow_scan=True).delete() == 1
+    assert [each.key for each in client.scan(prefix="page/")] == [b"page/kept"]
 
 
 def test_an_index_and_an_edit_take_no_pattern(client):

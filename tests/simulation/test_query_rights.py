@@ -8,6 +8,7 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.filters import patterns
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
@@ -174,3 +175,25 @@ async def test_an_empty_range_has_no_matches_for_a_restricted_user():
         await node.gateway.mutate(kv_pb2.SetRequest(key=b"ann/1", indexes=[entry]), soon(node))
         asked = kv_pb2.GetByIndexRequest(index="shared", range={"start": b"a", "end": b"a"})
         assert not (await node.gateway.get_by_index(asked, soon(node), ANN)).matches
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_costly_pattern_names_its_record_but_never_a_hidden_one(monkeypatch):
+    monkeypatch.setattr(patterns, "RECORD_WORK_MAX", 0)
+    wanted = {"tag": "x", "text": {"$regex": "costly.*"}}
+    async with cluster(3) as made:
+        node = made.node(0)
+        definition = {"name": "shared", "fields": ["tag"]}
+        await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node), None)
+        await settled(node)
+        await node.gateway.mutate(kv_pb2.SetRequest(key=b"bob/1", value=b'{"tag": "x", "text": "costly"}'), soon(node))
+        scanned = {"text": wanted["text"]}
+        for number, count_only, given in product(range(3), (False, True), (wanted, scanned)):
+            gateway = made.node(number).gateway
+            asked = request(given, count_only=count_only)
+            asked.criteria.allow_scan = True
+            assert not (await gateway.query(asked, soon(node), ANN)).records
+            asked.criteria.prefix = b"bob/"
+            with pytest.raises(InvalidRequest, match="too much work for the record 'bob/1'"):
+                await gateway.query(asked, soon(node), None)

@@ -1,7 +1,7 @@
 """Turns conditions into functions that test a decoded record, and can pause after each element of an array (P8).
 
 A partial index stores what these functions have decided (P15), so their results for a valid filter must never change.
-The exception is `$regex`, which no index has. Its test raises TextTooLong.
+The exception is `$regex`, which no index has.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from difflib import get_close_matches
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any
 from uuid import UUID
 
@@ -44,7 +44,8 @@ from .conditions import (
 from .documents import FieldReader
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 from .pattern_syntax import BadPattern
-from .patterns import Pattern, is_compiled, parse_pattern, written_pattern
+from .patterns import Pattern, PatternTooCostly, parse_pattern, too_costly, within_work_limit
+from .python_patterns import is_compiled, pattern_with_dialect, without_dialects
 from .value_types import TYPES_BY_NAME
 
 FILTER_BYTES_MAX = 128 * KIB
@@ -99,12 +100,18 @@ class Filter:
 
         It is compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
         """
-        return compiled(self.root)
+        test = compiled(self.root)
+        return partial(within_work_limit, test) if self.has_pattern else test
 
     @cached_property
     def test_flat(self) -> FlatTest:
         """Compiling can't pause, so a long filter has only its `test`."""
         return compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
+
+    @property
+    def identity(self) -> str:
+        """What page tokens are bound to. An upgrade adds dialect markers to `text`, and tokens must survive it."""
+        return without_dialects(self.text) if self.has_pattern else self.text
 
     @property
     def has_named_zone(self) -> bool:
@@ -116,18 +123,22 @@ class Filter:
         return self.text == "{}"
 
     def matches(self, value: bytes) -> bool:
-        """Whether the value of a record matches. Raises TextTooLong if the filter `has_pattern`.
+        """Whether the value of a record matches. Raises PatternTooCostly if the filter `has_pattern`.
 
         >>> parse_filter('{"total": {"$gt": {"$numberDecimal": "9.5"}}}').matches(b'{"total": "10.00"}')
         True
         """
         return finished(self.matches_sliced(value))
 
-    def matches_sliced(self, value: bytes) -> Sliced[bool]:
+    def matches_sliced(self, value: bytes, key: bytes | None = None) -> Sliced[bool]:
+        """PatternTooCostly names the `key`, so pass it only if the user may read the record."""
         if self.is_empty:
             return True
         document = yield from self.reader.read(value)
-        return document is not None and (yield from self.test(document))
+        try:
+            return document is not None and (yield from self.test(document))
+        except PatternTooCostly:
+            raise too_costly(key) from None
 
 
 def filter_text(given: Mapping[str, Any] | str) -> str:
@@ -154,7 +165,7 @@ def _extended_json(value: object) -> Any:
     if isinstance(value, UUID):
         return {"$uuid": str(value)}
     if is_compiled(value):
-        return {COMPILED: written_pattern(value)}
+        return {COMPILED: pattern_with_dialect(value)}
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, set | frozenset):
@@ -334,8 +345,8 @@ class ConditionParser:
             raise invalid_filter(f"$regex {_shown(text)}: {error}") from None
         self.patterns.add(pattern)
         # The planner knows only the prefix, and testing that first is quicker.
-        prefixes: list[Condition] = [Prefix(path, Operand(pattern.form.prefix))] if pattern.form.prefix else []
-        return all_of(prefixes if pattern.form.is_prefix else [*prefixes, Regex(path, pattern)])
+        prefixes: list[Condition] = [Prefix(path, Operand(pattern.prefix))] if pattern.prefix else []
+        return all_of(prefixes if pattern.is_prefix else [*prefixes, Regex(path, pattern)])
 
     def _of_listed(self, path: Path, listed: list[Any]) -> Condition:
         """The list of `$in`."""

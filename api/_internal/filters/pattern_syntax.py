@@ -1,121 +1,178 @@
-r"""Translates a regular expression from the syntax of PCRE, which MongoDB has, into that of RE2.
+r"""Parses a regular expression into a postfix program, from which pattern_automaton.py builds an automaton.
 
-The two read some patterns differently, such as `$` and `\s`, and RE2 lacks the option x. So each token is either given
-its meaning in PCRE, or refused. Functions raise BadPattern.
+Each token gets the meaning that it has in the pattern's dialect, or is refused. The dialects are PCRE, which MongoDB
+uses, and Python's `re`. Functions raise BadPattern.
 """
 
 import re
-from dataclasses import dataclass, field
-from itertools import takewhile
-from math import inf
-from typing import NamedTuple
+import sys
+from dataclasses import dataclass
+from enum import Enum, auto
+from itertools import groupby, takewhile
+from typing import NamedTuple, TypeAlias
+
+from .pattern_characters import (
+    POSIX_CLASSES,
+    Assertion,
+    CharacterSet,
+    CharacterTest,
+    Dialect,
+    property_test,
+    shorthand_test,
+)
 
 REPEATS_MAX = 1_000
-"""The largest count in braces that RE2 takes. It would read a far larger one as plain text."""
+INSTRUCTIONS_MAX = 20_000
+"""For all patterns of a filter together. It bounds their memory, and the time for one character."""
+PROPERTIES_MAX = 32
+"""The different names after `\\p` in a pattern. Looking up a script can't pause."""
+NOT_EMPTY = "(?#not-empty)"
+"""After the marker of a Python dialect: the empty string does not match."""
 
-SLOW_CLASS_EFFORT = 128
-"""RE2 needs as long to read `\\pL`, or to fold the case of a wide range, as to write out so many repetitions."""
-
-LINE_START = "(?m:^)"
-
-_ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|0[0-7]{0,2}|.)"
-_TOKEN = re.compile(
-    r"(?P<quoted>\\Q.*?(?:\\E|\Z))"
-    rf"|(?P<escape>{_ESCAPE})"
-    r"|(?P<set>\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\])"
-    r"|(?P<comment>\(\?#[^)]*+\))"
-    r"|(?P<options>\(\?(?!\))(?P<on>[imsx]*+)(?:-(?P<off>[imsx]*+))?[:)])"
-    r"|(?P<group>\((?:\?P?<[A-Za-z_]\w*+>|(?![?*])))"
-    r"|(?P<unknown>\([?*]<?.?|\{,[0-9]*\}|[\[\\])"
-    r"|(?P<repeat>(?:[*+?]|\{(?P<least>[0-9]++)(?P<comma>,(?P<most>[0-9]*+))?\})[?+]?)"
-    r"|(?P<plain>.)",
-    re.DOTALL,
-)
-_IN_SET = re.compile(rf"{_ESCAPE}|\[:\^?[a-z]+:\]", re.DOTALL)
-_WIDE_RANGE = re.compile(r"-(?:[^\x00-\u07ff]|\\x\{)")
-_SPACES = " \t\n\v\f\r\x85\u200e\u200f\u2028\u2029"
-_WITH_VERTICAL_TAB = {r"\s": "[:space:]", r"\S": "[:^space:]"}
-_END = r"(?:\n?\z)"
-"""PCRE's `$` also holds before a last line feed. RE2 can't look ahead, so this takes the line feed with it."""
+_ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|0[0-7]{0,2}|.)"
+_POSIX_CLASS = r"\[:\^?[a-z]+:\]"
+_HEXADECIMAL = re.compile(r"\\[xuU]\{?([0-9a-fA-F]+)\}?")
+_CONTROLS = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
+_ASSERTIONS = {
+    r"\A": Assertion.TEXT_START,
+    r"\z": Assertion.TEXT_END,
+    r"\b": Assertion.WORD_BOUNDARY,
+    r"\B": Assertion.NO_WORD_BOUNDARY,
+}
+_COUNTS = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 class BadPattern(Exception):
     """Its text says why."""
 
 
-class Translated(NamedTuple):
-    """`source` is for RE2, with its options. No match has more characters than `width`, which may be infinite.
+class Operation(Enum):
+    """EMPTY has no operand, OPTIONAL (`?`) and LOOP (`+`) have one, and the others two."""
 
-    Each text that matches begins with `prefix`, and if the pattern `is_prefix`, each such text matches. `effort` grows
-    with the time that RE2 needs before it finds a program too large. The last two say where Python reads it otherwise.
+    EMPTY = auto()
+    OPTIONAL = auto()
+    LOOP = auto()
+    SEQUENCE = auto()
+    EITHER = auto()
+
+
+Instruction: TypeAlias = str | CharacterSet | Assertion | Operation | int
+"""A string is one literal character. A number n joins the n copies of a test x before it into `x{0,n}`."""
+
+
+class Program(NamedTuple):
+    """A matching text starts with `prefix` and contains `required`. If `is_prefix`, the prefix alone decides.
+
+    In lower case, it also contains `required_lower`, which is ASCII.
     """
 
-    source: str
-    width: float
+    instructions: list[Instruction]
+    dialect: Dialect
     prefix: str
     is_prefix: bool
-    effort: int
+    required: str
+    required_lower: str
+    skips_empty: bool
     is_caseless: bool
     escapes: frozenset[str]
 
 
+class _Syntax(NamedTuple):
+    token: re.Pattern[str]
+    set_item: re.Pattern[str]
+    ignored: re.Pattern[str]
+    """With the option x."""
+
+
+def _syntax(*, set_item: str, comment: str, ignored: str) -> _Syntax:
+    token = (
+        r"(?P<quoted>\\Q.*?(?:\\E|\Z))"
+        rf"|(?P<escape>{_ESCAPE})"
+        rf"|(?P<set>\[\^?+\]?+(?:{set_item}|[^\]])*+\])"
+        rf"|(?P<comment>\(\?#(?:{comment})*+\))"
+        r"|(?P<options>\(\?(?!\))(?P<on>[imsx]*+)(?:-(?P<off>[imsx]*+))?[:)])"
+        r"|(?P<group>\((?:\?P?<[A-Za-z_]\w*+>|(?![?*])))"
+        r"|(?P<unknown>\([?*]<?.?|\{,[0-9]*\}|[\[\\])"
+        r"|(?P<repeat>(?:[*+?]|\{(?P<least>[0-9]++)(?P<comma>,(?P<most>[0-9]*+))?\})[?+]?)"
+        r"|(?P<plain>.)"
+    )
+    return _Syntax(*(re.compile(each, re.DOTALL) for each in (token, f"{set_item}|.", ignored)))
+
+
+_PCRE = _syntax(
+    set_item=f"{_ESCAPE}|{_POSIX_CLASS}", comment="[^)]", ignored=r"[ \t-\r\x85\u200e\u200f\u2028\u2029]|#[^\n]*"
+)
+_PYTHON = _syntax(set_item=_ESCAPE, comment=r"\\.|[^)]", ignored=r"[ \t-\r]|#(?:\\.|[^\n])*")
+
+
 @dataclass(slots=True)
 class _Group:
-    """`width` is that of the present branch, and `last_width` that of its last item, if that can be repeated."""
+    """`items` counts those of the current branch. The last starts at `repeatable_start`, if it can be repeated."""
 
     options: set[str]
-    width: float = 0.0
-    last_width: float | None = None
-    widths: list[float] = field(default_factory=list)
+    start: int = 0
+    items: int = 0
+    branches: int = 0
+    repeatable_start: int | None = None
     has_ended: bool = False
-    """Whether the present branch may have passed a `$`."""
-    has_ended_branch: bool = False
+    """Whether the current branch has passed a `$`."""
 
 
-def translated(pattern: str, options: str) -> Translated:
+def parse_program(pattern: str, options: str) -> Program:
     r"""`options` has letters of imsx.
 
-    >>> translated(r"^ab c+ \s  # a comment", "x")[:3]
-    ('\\Aabc+[[:space:]]', inf, 'ab')
+    >>> program = parse_program(r"^ab c+ \s milk # a comment", "x")
+    >>> program.prefix, program.required
+    ('ab', 'milk')
     """
-    return _Translator(options).run(pattern)
+    dialect = next(each for each in Dialect if pattern.startswith(each.value))
+    return _Parser(options, dialect).run(pattern)
 
 
-class _Translator:
-    def __init__(self, options: str) -> None:
-        self._groups = [_Group(set(options))]
-        self._source: list[str] = []
-        self._literals: list[str | None] = []
-        """For each item of `_source`, the one character that it matches."""
-        self._effort = 0
+def check_size(instructions: int) -> None:
+    if instructions > INSTRUCTIONS_MAX:
+        raise BadPattern("the patterns of the filter are too large: use smaller counts in braces, or * and +")
+
+
+class _Parser:
+    def __init__(self, options: str, dialect: Dialect) -> None:
+        self._dialect = dialect
+        self._syntax = _PCRE if dialect is Dialect.PCRE else _PYTHON
+        self._group = _Group(set(options))
+        self._outer_groups: list[_Group] = []
+        self._instructions: list[Instruction] = []
+        self._outline: list[Instruction | None] = []
+        """The items outside of groups, with None for a group or a repetition."""
+        self._discarded = 0
         self._is_caseless = False
         self._escapes: set[str] = set()
+        self._properties: set[str] = set()
 
-    def run(self, pattern: str) -> Translated:
+    def run(self, pattern: str) -> Program:
         at = 0
-        while token := _TOKEN.match(pattern, at):
-            at = token.end()
-            if token[0] == "#" and "x" in self._group.options:
-                at = pattern.find("\n", at) + 1 or len(pattern)
+        while token := self._syntax.token.match(pattern, at):
+            if "x" in self._group.options and (ignored := self._syntax.ignored.match(pattern, at)):
+                at = ignored.end()
             else:
+                at = token.end()
                 self._take(token)
-        if len(self._groups) > 1:
+        if self._outer_groups:
             raise BadPattern("a ( is not closed")
-        is_anchored = self._source[:1] == [r"\A"] and not self._group.widths
-        prefix = "".join(map(str, takewhile(bool, self._literals[1:]))) if is_anchored else ""
-        return Translated(
-            source="".join(self._source),
-            width=max([self._group.width, *self._group.widths]),
+        outline = [] if self._group.branches else self._outline
+        self._end_branch()
+        literals = [each if isinstance(each, str) else "" for each in outline]
+        prefix = "".join(takewhile(bool, literals[1:])) if outline[:1] == [Assertion.TEXT_START] else ""
+        return Program(
+            instructions=self._instructions,
+            dialect=self._dialect,
             prefix=prefix,
-            is_prefix=bool(prefix) and len(prefix) == len(self._source) - 1,
-            effort=self._effort,
+            is_prefix=bool(prefix) and len(prefix) == len(outline) - 1,
+            required=_longest_run(literals),
+            required_lower=_longest_run([_caseless_literal(each) for each in outline]),
+            skips_empty=self._dialect is not Dialect.PCRE and pattern.startswith(self._dialect.value + NOT_EMPTY),
             is_caseless=self._is_caseless,
             escapes=frozenset(self._escapes),
         )
-
-    @property
-    def _group(self) -> _Group:
-        return self._groups[-1]
 
     def _take(self, token: re.Match[str]) -> None:
         text = token[0]
@@ -126,7 +183,7 @@ class _Translator:
             case "escape":
                 self._escape(text)
             case "set":
-                self._set(text)
+                self._set(text[1:-1])
             case "options":
                 self._options(token)
             case "group":
@@ -139,13 +196,13 @@ class _Translator:
                 raise BadPattern(_why_unknown(text))
 
     def _options(self, token: re.Match[str]) -> None:
-        """For the rest of the present group, or for a new one."""
+        """For the rest of the current group, or for a new one."""
         options = (self._group.options | set(token["on"])) - set(token["off"] or "")
         if token[0].endswith(":"):
             self._open(options)
         else:
             self._group.options = options
-            self._group.last_width = None
+            self._group.repeatable_start = None
 
     def _plain(self, character: str) -> None:
         options = self._group.options
@@ -153,138 +210,182 @@ class _Translator:
             case ")":
                 self._close()
             case "|":
-                self._branch()
+                self._end_branch()
             case ".":
-                self._item("(?s:.)" if "s" in options else ".")
+                self._item(CharacterSet(() if "s" in options else (("\n", "\n"),), is_negated=True))
             case "^":
-                self._assertion(LINE_START if "m" in options else r"\A")
-            case "$" if "m" in options:
-                self._assertion("(?m:$)")
+                self._item(Assertion.LINE_START if "m" in options else Assertion.TEXT_START)
             case "$":
-                self._end()
-            case _ if character not in _SPACES or "x" not in options:
+                self._item(Assertion.LINE_END if "m" in options else Assertion.LAST_LINE_END)
+            case _:
                 self._literal(character)
 
     def _escape(self, text: str) -> None:
         self._escapes.add(text[:2])
         if text == r"\Z":
-            self._end()
-        elif text in (r"\A", r"\z", r"\b", r"\B"):
-            self._assertion(text)
+            self._item(Assertion.LAST_LINE_END if self._dialect is Dialect.PCRE else Assertion.TEXT_END)
+        elif text in _ASSERTIONS:
+            self._item(_ASSERTIONS[text])
         elif _is_quoting(text):
             self._literal(text[1])
         else:
-            self._set(f"[{text}]")
+            self._set(text)
 
-    def _set(self, text: str) -> None:
-        inner = _IN_SET.sub(lambda found: self._in_set(found[0]), text[1:-1])
-        if "i" in self._group.options:
-            self._effort += SLOW_CLASS_EFFORT * len(_WIDE_RANGE.findall(inner))
-        self._item(self._in_case(f"[{inner}]"))
+    def _set(self, inner: str) -> None:
+        remaining = self._syntax.set_item.findall(inner.removeprefix("^"))[::-1]
+        ranges = []
+        classes = []
+        while remaining:
+            text = remaining.pop()
+            if _is_class(text):
+                classes.append(self._class(text))
+                continue
+            low = high = _character(text)
+            if len(remaining) > 1 and remaining[-1] == "-":
+                remaining.pop()
+                end = remaining.pop()
+                if _is_class(end) or (high := _character(end)) < low:
+                    raise BadPattern(rf"{text + '-' + end!a} is not a range: write \- for a hyphen")
+            ranges.append((low, high))
+        self._item(CharacterSet(tuple(ranges), tuple(classes), inner.startswith("^"), "i" in self._group.options))
 
-    def _in_set(self, text: str) -> str:
+    def _class(self, text: str) -> tuple[CharacterTest, bool]:
         self._escapes.add(text[:2])
         if text.startswith("["):
-            return text
-        if _is_quoting(text):
-            return _quoted(text[1])
-        if text[1] in "123456789gk":
-            raise BadPattern(f"{text} is a backreference, whose time has no bound")
-        if text[1] not in "dDwWsSafnrt0xpP":
-            raise BadPattern(rf"{text} is not known here: write a character as it is, or as in \x{{20AC}}")
-        if text[1] in "pP":
-            self._effort += SLOW_CLASS_EFFORT
-        return _WITH_VERTICAL_TAB.get(text, text)
+            if (members := POSIX_CLASSES.get(text.strip("[:^]"))) is None:
+                raise BadPattern(f"there is no class {text[:40]}")
+            return members.__contains__, "^" in text
+        if text[1] not in "pP":
+            return shorthand_test(text[1].lower(), self._dialect), text[1].isupper()
+        name = text[2:].removeprefix("{").removesuffix("}")
+        self._properties.add(name)
+        if len(self._properties) > PROPERTIES_MAX:
+            raise BadPattern(f"a pattern names at most {PROPERTIES_MAX} Unicode categories and scripts")
+        if (test := property_test(name.removeprefix("^"))) is None:
+            raise BadPattern(f"{name!a} is neither a Unicode category such as Lu, nor a script such as Greek")
+        return test, text[1].isupper() != name.startswith("^")
 
     def _literal(self, character: str) -> None:
-        self._item(self._in_case(_quoted(character)))
-        if "i" not in self._group.options:
-            self._literals[-1] = character
+        if "i" in self._group.options:
+            self._item(CharacterSet(((character, character),), is_caseless=True))
+        else:
+            self._item(character)
 
-    def _in_case(self, source: str) -> str:
-        if "i" not in self._group.options:
-            return source
-        self._is_caseless = True
-        return f"(?i:{source})"
+    def _item(self, item: str | CharacterSet | Assertion) -> None:
+        group = self._group
+        if group.has_ended and not isinstance(item, Assertion):
+            raise BadPattern(r"it continues after $: write \$ for a dollar sign, or give the option m")
+        self._start_item(item)
+        group.has_ended |= item is Assertion.LAST_LINE_END
+        group.repeatable_start = None if isinstance(item, Assertion) else len(self._instructions)
+        self._is_caseless |= isinstance(item, CharacterSet) and item.is_caseless
+        self._instructions.append(item)
 
-    def _item(self, source: str) -> None:
-        self._check_not_ended()
-        self._group.width += 1
-        self._group.last_width = 1
-        self._write(source)
-
-    def _assertion(self, source: str) -> None:
-        self._check_not_ended()
-        self._group.last_width = None
-        self._write(source)
-
-    def _end(self) -> None:
-        self._group.width += 1
-        self._group.last_width = None
-        self._group.has_ended = True
-        self._write(_END)
-
-    def _check_not_ended(self) -> None:
-        if self._group.has_ended:
-            raise BadPattern(r"it goes on after $: write \$ for a dollar, \z for the very end, or give the option m")
+    def _start_item(self, item: Instruction | None) -> None:
+        """Joins the previous item to those before it, now that no quantifier can follow it."""
+        if self._group.items > 1:
+            self._instructions.append(Operation.SEQUENCE)
+        self._group.items += 1
+        if not self._outer_groups:
+            self._outline.append(item)
 
     def _open(self, options: set[str]) -> None:
-        self._check_not_ended()
-        self._groups.append(_Group(options))
-        self._write("(?:")
+        self._start_item(None)
+        self._outer_groups.append(self._group)
+        self._group = _Group(options, start=len(self._instructions), has_ended=self._group.has_ended)
 
-    def _branch(self) -> None:
+    def _end_branch(self) -> None:
         group = self._group
-        group.widths.append(group.width)
-        group.has_ended_branch |= group.has_ended
-        group.width = 0.0
-        group.last_width = None
-        group.has_ended = False
-        self._write("|")
+        if group.items != 1:
+            self._instructions.append(Operation.SEQUENCE if group.items else Operation.EMPTY)
+        if group.branches:
+            self._instructions.append(Operation.EITHER)
+        self._group = _Group(group.options, start=group.start, branches=group.branches + 1)
 
     def _close(self) -> None:
-        if len(self._groups) == 1:
+        if not self._outer_groups:
             raise BadPattern("a ) closes nothing")
-        inner = self._groups.pop()
-        self._group.last_width = max([inner.width, *inner.widths])
-        self._group.width += self._group.last_width
-        self._group.has_ended = inner.has_ended or inner.has_ended_branch
-        self._write(")")
+        self._end_branch()
+        start = self._group.start
+        self._group = self._outer_groups.pop()
+        self._group.repeatable_start = start
 
     def _repeat(self, token: re.Match[str]) -> None:
         """Whether a repetition is lazy changes which match is found, but not whether there is one."""
-        text, group = token[0], self._group
+        text, start = token[0], self._group.repeatable_start
         if len(text) > 1 and text.endswith("+"):
             raise BadPattern(f"{text[:20]} is possessive, which needs backtracking")
-        if group.last_width is None:
+        if start is None:
             raise BadPattern(rf"{text[:20]} has nothing to repeat: write \{text[0]} for the character")
-        source = text[0]
-        most = 1 if source == "?" else inf
-        if token["least"]:
-            counts = [int(each) for each in (token["least"], token["most"]) if each]
-            if max(counts) > REPEATS_MAX:
-                raise BadPattern(f"a count in braces is at most {REPEATS_MAX}")
-            is_open = token["comma"] == ","
-            most = inf if is_open else counts[-1]
-            source = f"{{{counts[0]},{'' if is_open else counts[-1]}}}"
-            self._effort += counts[-1]
-        if most > 1 and group.last_width:
-            group.width += group.last_width * (most - 1)
-        group.last_width = None
-        self._literals[-1] = None
-        self._write(source)
+        least, most = _counts(token)
+        if most == 0:  # it would hide the work of expanding its item from the size limit
+            self._discarded += len(self._instructions) - start
+        copies = max(1, least, most or 0)
+        check_size(self._discarded + start + (len(self._instructions) - start) * copies)
+        if copies > 1 or most == 0:
+            self._instructions[start:] = _repeated(self._instructions[start:], least, most)
+        else:
+            self._instructions += [Operation.LOOP] * (most is None) + [Operation.OPTIONAL] * (least == 0)
+        self._group.repeatable_start = None
+        self._outline[-1] = None
 
-    def _write(self, source: str) -> None:
-        self._source.append(source)
-        self._literals.append(None)
+
+def _longest_run(characters: list[str]) -> str:
+    return max(("".join(run) for _, run in groupby(characters, bool)), key=len, default="")
+
+
+def _caseless_literal(item: Instruction | None) -> str:
+    match item:
+        case CharacterSet([(low, high)], [], is_negated=False, is_caseless=True) if low == high and low.isascii():
+            return low.lower()
+    return ""
+
+
+def _counts(token: re.Match[str]) -> tuple[int, int | None]:
+    if not token["least"]:
+        return _COUNTS[token[0][0]]
+    least = int(token["least"])
+    most = int(token["most"] or least)
+    if not least <= most <= REPEATS_MAX:
+        raise BadPattern(f"a count in braces is at most {REPEATS_MAX}, and the smaller one comes first")
+    return least, None if token["comma"] == "," else most
+
+
+def _repeated(item: list[Instruction], least: int, most: int | None) -> list[Instruction]:
+    if most is None:
+        return [*item * least, Operation.LOOP, *[Operation.SEQUENCE] * (least - 1)]
+    spare = most - least
+    rest: list[Instruction]
+    if not spare:
+        rest = [Operation.EMPTY]
+    elif len(item) == 1 and isinstance(item[0], str | CharacterSet):
+        rest = [*item * spare, spare]
+    else:  # nested as in (x(x)?)?, so that each copy leads only to the next
+        rest = [*item * spare, Operation.OPTIONAL, *[Operation.SEQUENCE, Operation.OPTIONAL] * (spare - 1)]
+    return [*item * least, *rest, *[Operation.SEQUENCE] * least]
+
+
+def _is_class(text: str) -> bool:
+    return len(text) > 1 and (text[0] == "[" or text[1] in "dDwWsSpP")
 
 
 def _is_quoting(escape: str) -> bool:
     return not (escape[1].isascii() and escape[1].isalnum())
 
 
-def _quoted(character: str) -> str:
-    return character if character.isalnum() or not character.isascii() else rf"\x{ord(character):02x}"
+def _character(text: str) -> str:
+    """Decodes a literal character or an escape."""
+    if len(text) == 1 or _is_quoting(text):
+        return text[-1]
+    if text[1] in _CONTROLS:
+        return _CONTROLS[text[1]]
+    if text[1] == "0":
+        return chr(int(text[1:], 8))
+    if (digits := _HEXADECIMAL.fullmatch(text)) and int(digits[1], 16) <= sys.maxunicode:
+        return chr(int(digits[1], 16))
+    if text[1] in "123456789gk":
+        raise BadPattern(f"{text} is a backreference, whose time has no bound")
+    raise BadPattern(rf"{text} is not known here: write a character as it is, or as in \u20AC")
 
 
 def _why_unknown(text: str) -> str:

@@ -92,7 +92,7 @@ class IndexDefinition:
             and len(self.filter.text.encode()) - self.filter.transitions_bytes > FILTER_BYTES_MAX
         ):
             raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
-        if self.filter is not None and self.filter.has_pattern:  # nodes may have different versions of RE2 (P15)
+        if self.filter is not None and self.filter.has_pattern:  # nodes may have different Unicode versions (P15)
             raise invalid_definition("the filter of an index takes no $regex: use $prefix, or a field that says it")
         texts = "".join((self.name, *self.texts))
         size = len(self.prefix) + len(texts.encode(errors="replace"))

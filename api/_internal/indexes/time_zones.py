@@ -222,7 +222,7 @@ def _resolved(name: str) -> TimeZone:
     from .zone_histories import read_history
 
     if (history := read_history(name)) is None:
-        raise ValueError(f"{_FORMS}; a system without such names needs the package tzdata")
+        raise ValueError(_FORMS)
     rule = _rule_after(history)
     if history.moments_s:
         history = _shortest(history, rule)

@@ -17,7 +17,7 @@ from typing import Any, Generic, Self, TypeAlias, TypeVar
 from google.protobuf.message import Message
 from msgspec import Struct
 
-from ....ring.feature_levels import VALUES_LEVEL
+from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
 from ..._internal.backoff import longest_pause_s
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
@@ -29,6 +29,7 @@ from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
 from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
+from .earlier_patterns import fall_back_to_pcre
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
@@ -284,6 +285,8 @@ class Call(ABC, Generic[Result]):
         ):
             if routing.feature_level < VALUES_LEVEL:
                 keep_edits_at(routing.feature_level, request)
+            if routing.feature_level < PYTHON_PATTERNS_LEVEL:
+                fall_back_to_pcre(request)
             self._address, self._kind = state.leader or "", type(request)
             if self._other_keys:
                 self._address = routing.leader_of_most_steps(state, self._other_keys, now)
@@ -369,6 +372,8 @@ class Call(ABC, Generic[Result]):
             return Fail(refusal)
         if (feature_level := self._context.routing.feature_level) < VALUES_LEVEL:
             keep_edits_at(feature_level, self._whole_request())
+        if feature_level < PYTHON_PATTERNS_LEVEL:
+            fall_back_to_pcre(self._whole_request())
         effect, budget = self._attempt(now), self._context.retry_budget
         self._is_held = (
             bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure

@@ -1,7 +1,7 @@
-r"""Regular expressions in the filter of a collection (P21).
+"""Regular expressions in the filter of a collection (P21).
 
-A text in `$regex` means what it means to the nodes. A pattern of `re` means what Python finds with it, although the
-nodes read it as MongoDB does, to which `\w` has only ASCII. So the client tests the texts on which the two may differ.
+A string in `$regex` means what it means to the nodes, and a pattern of `re` what Python finds with it. That must also
+hold for nodes of version 0.4.0, so the pattern is sent as PCRE, and the client tests the strings where they differ.
 """
 
 import re
@@ -11,19 +11,17 @@ from typing import Any
 
 from ..._internal.filters.evaluation import compiled
 from ..._internal.filters.parsing import COMPILED, ConditionParser, invalid_filter
-from ..._internal.filters.pattern_syntax import LINE_START
-from ..._internal.filters.patterns import is_compiled, written_pattern
+from ..._internal.filters.pattern_syntax import parse_program
+from ..._internal.filters.python_patterns import (
+    UNUSUAL_TEXT,
+    Difference,
+    difference_from_pcre,
+    is_compiled,
+    written_pattern,
+)
 from ..._internal.slicing import finished
 from .model_descriptors import FieldDescriptor, Written
 from .model_operands import is_text
-
-UNUSUAL_TEXT = {"$regex": r"[^\t\n\r -~]|\n\z|\A\z"}
-r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
-
-_UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
-_FOLDED_TO_ASCII = re.compile(r"[\u0130\u0131\u017f\u212a]|-\\?[^\x00-\u012f]")
-_UNLIKE_LAYOUT = re.compile(r"[\x85\u200e\u200f\u2028\u2029]|#.*\\\n|\(\?#[^)]*\\\)")
-"""To Python these are no spaces in a verbose pattern, and a comment goes on after a backslash."""
 
 
 class PythonPattern(dict[str, str]):
@@ -68,7 +66,7 @@ class FieldPattern:
         self._original = written.original if isinstance(written, PythonPattern) else None
         if self._original and operators.get("$options"):
             raise invalid_filter("give the flags to re.compile, or the pattern as a string beside $options")
-        if self._original and "[:" in self._pattern.form.escapes:
+        if self._original and "[:" in parse_program(self._pattern.text, self._pattern.options).escapes:
             raise invalid_filter("Python has no classes such as [:alpha:]: give the pattern as a string to $regex")
 
     def is_found_in(self, value: Any) -> bool:
@@ -78,12 +76,9 @@ class FieldPattern:
 
     def doubts(self) -> list[Written] | None:
         """Like `FieldDescriptor.doubts`, for the records in which the nodes may find something else than Python."""
-        form = self._pattern.form
-        text = self._pattern.text
         if self._original is None:
             return []
-        if _UNLIKE_LAYOUT.search(text) or (form.is_caseless and _FOLDED_TO_ASCII.search(text)):
+        difference = difference_from_pcre(self._pattern.text, self._pattern.options)
+        if difference is Difference.ANY_TEXT:
             return None
-        if form.is_caseless or LINE_START in form.source or not form.escapes.isdisjoint(_UNLIKE_ESCAPES):
-            return self._field.with_value(UNUSUAL_TEXT)
-        return []
+        return self._field.with_value(UNUSUAL_TEXT) if difference is Difference.UNUSUAL_TEXTS else []

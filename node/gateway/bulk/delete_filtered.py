@@ -107,7 +107,7 @@ class FilteredDeletes:
         check_criteria(criteria, topology, limits)
         wanted = parse_filter(criteria.filter)
         recheck = Recheck.of((), wanted)
-        identity = [wanted.text.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]
+        identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]
         checksum = query_checksum("", "delete by criteria", identity, descending=False)
         response = queries_pb2.DeleteByCriteriaResponse()
         page = None

@@ -138,9 +138,10 @@ class MatchPatches:
     ) -> tuple[Recheck, bytes]:
         """The operation for each key, and the checksum of the run's tokens. Raises InvalidRequest."""
         criteria = request.criteria
-        wanted = parse_filter(criteria.filter or "{}").text
-        recheck = self._recheck(request, wanted)
-        identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
+        wanted = parse_filter(criteria.filter or "{}")
+        recheck = self._recheck(request, wanted.text)
+        operand = self._recheck(request, wanted.identity).operand if wanted.has_pattern else recheck.operand
+        identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, operand, b"%d" % topology.partitions]
         # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
         identity.append(b"" if user is None else user.user.encode())
         kind = "count" if request.dry_run else "patch"

@@ -170,7 +170,7 @@ def _later_operator(random: Random, name: str, values) -> dict:
         return {name: random.choice(TYPES)}
     if random.random() < 0.6:
         return {name: random.choice(PATTERNS), "$options": "".join(random.sample("imsx", random.randrange(3)))}
-    pattern = re.compile(random.choice(("^a", "b$", r"^\w+$", "a.b")), random.choice((0, re.IGNORECASE, re.DOTALL)))
+    pattern = re.compile(random.choice(("^a", "b$", "^[a-z]+$", "a.b")), random.choice((0, re.IGNORECASE, re.DOTALL)))
     return random.choice(({"$not": pattern}, {"$in": [pattern, 1]}, {"$nin": [pattern]}, {"$all": [pattern]}))
 
 

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from ringhold.api._internal.documents.json_texts import PIECE_BYTES
 from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.filters.patterns import TextTooLong
+from ringhold.api._internal.filters.patterns import PatternTooCostly
 from ringhold.api.errors import InvalidRequest
 
 
@@ -17,5 +17,5 @@ def check(data: bytes) -> None:
         return
     again = parse_filter(parsed.text)
     assert (again.text, again.root) == (parsed.text, parsed.root)
-    with suppress(TextTooLong):
+    with suppress(PatternTooCostly):
         assert parsed.matches(value) == again.matches(value + b" " * PIECE_BYTES)

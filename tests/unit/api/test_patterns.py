@@ -3,16 +3,18 @@
 import json
 import random
 import re
+import sys
 from dataclasses import dataclass
 
 import pytest
 
 from ringhold import InvalidRequest
 from ringhold.api._internal.documents.json_texts import PIECE_BYTES
-from ringhold.api._internal.filters import patterns
+from ringhold.api._internal.filters import pattern_automaton, patterns
 from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.filters.pattern_characters import Dialect, case_variants, shorthand_test
+from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
 from ringhold.api.client._models.model_selections import ModelFilter
 
 
@@ -38,6 +40,8 @@ def holds(condition, value):
         ("a b[ ]\\  # no (comment\n c", "x", ["ab  c"], ["a b  c"]),
         (r"\Qa.\E+{", "", ["a..{"], ["ab{"]),
         ("^a{02}(?P<n>b|)$", "", ["aa", "aab"], ["a"]),
+        (r"^\p{Greek}\P{Lu}[[:^alpha:]]", "", ["λa1"], ["la1", "λA1", "λaa"]),
+        (r"^[\pL ]{2,30}$", "", ["Zoë Li", "ö" * 30], ["ö", "ö" * 31, "R2"]),
         ("^ab?", "", ["a"], ["b"]),
         ("^a|b", "", ["cb"], ["ca"]),
         ("", "", ["", [1, "x"]], [1, None, [["x"]], {"b": "x"}]),
@@ -65,15 +69,18 @@ def test_a_compiled_pattern_stands_where_pymongo_takes_it():
         ({"$regex": "a++"}, "possessive"),
         ({"$regex": "a{,3}"}, "write {0,3}"),
         ({"$regex": "a{99999999999}"}, "at most 1000"),
-        ({"$regex": "(a{100}){100}"}, "repetition"),
-        ({"$regex": r"\pL{100}"}, "too large"),
+        ({"$regex": "(a{100}){200}"}, "too large"),
+        ({"$regex": "(a{1000}){0}" * 20}, "too large"),
+        ({"$regex": r"\p{Elvish}"}, "nor a script"),
+        ({"$regex": "[[:vowel:]]"}, "no class"),
+        ({"$regex": r"\x{110000}"}, "not known"),
+        ({"$regex": "a{3,2}"}, "smaller one comes first"),
         ({"$regex": "a{1,1000}" * 400}, "too large"),
         ({"$regex": "a" * 5_000}, "4096 characters"),
         ({"$in": [re.compile(f"a{each}") for each in range(17)]}, "16 patterns"),
         ({"$regex": "*.txt"}, "nothing to repeat"),
         ({"$regex": "$5"}, r"write \$"),
         ({"$regex": "[z-a]"}, "range"),
-        ({"$regex": r"x|\B"}, "between the bytes"),
         ({"$regex": r"\C"}, "not known"),
         ({"$regex": "\ud800"}, "surrogate"),
         ({"$regex": "a", "$options": "g"}, "no option 'g'"),
@@ -102,27 +109,57 @@ def test_the_planner_sees_the_text_after_an_anchor_as_a_prefix(pattern, prefix):
     assert "".join(each.operand.value for each in parts if isinstance(each, Prefix)) == prefix
 
 
-@pytest.mark.long
-def test_random_patterns_find_what_python_finds_also_in_small_pieces(monkeypatch):
-    monkeypatch.setattr(patterns, "PIECE_WORK", 1)
-    dice = random.Random(0)
-    items = [*"aab😀.^$|()?*", "(", ")", "{2}", "{1,3}", "[^a]", r"\b", r"\n", "(?s:.)", r"\A"]
+CLASSES = [r"\w", r"\W", r"\d", r"\D", r"\s", r"\S", "[^a]", "[h-l]", r"[^\W\d]", "[]é-]", "[À-\u017f]"]
+ITEMS = [*"aabikéß😀. ", *CLASSES, r"\n", r"\u017f", r"(?#\))"]
+QUANTIFIERS = [*[""] * 8, "?", "*", "+", "+?", "{0}", "{2}", "{0,3}", "{1,3}", "{2,}"]
+CHARACTERS = "aaabbAIéÉß_1 \n\n😀\x1c\xa0\u0130\u0131\u017f\u0301\u0663\u1e9e\u212a"
+
+
+def random_pattern(dice, depth=2):
+    parts = []
+    for _ in range(dice.randint(depth // 2, 3)):
+        kind = dice.random()
+        if kind < 0.2:
+            parts.append(dice.choice(["^", "($)", r"\A", r"\Z", r"\b", r"\B"]))
+        elif kind < 0.45 and depth:
+            branches = "|".join(random_pattern(dice, depth - 1) for _ in range(dice.randint(1, 2)))
+            parts.append(f"({dice.choice(['', '', '?i:', '?-i:', '?s:'])}{branches}){dice.choice(QUANTIFIERS)}")
+        else:
+            item = dice.choice(ITEMS)
+            parts.append(item if item[0] in " (" else item + dice.choice(QUANTIFIERS))
+    return "".join(parts)
+
+
+@pytest.mark.parametrize(
+    "count", [30, pytest.param(600, marks=pytest.mark.long), pytest.param(8_000, marks=pytest.mark.exhaustive)]
+)
+def test_a_compiled_pattern_selects_what_re_finds(count, monkeypatch):
+    monkeypatch.setattr(pattern_automaton, "CACHE_BYTES_MAX", 6_000)
+    monkeypatch.setattr(pattern_automaton, "_CHUNK_CHARACTERS", 3)
+    dice = random.Random(count)
     results = []
-    for _ in range(3_000):
-        text = "".join(dice.choices(items, k=dice.randint(1, 6)))
-        options = dice.choice(["", "", "m", "i"])
-        try:
-            pattern = patterns.parse_pattern(text, options)
-        except patterns.BadPattern:
-            continue
-        for _ in range(10):
-            subject = "".join(dice.choices("aAb😀\n", k=dice.randrange(40)))
-            results.append(finished(pattern.search(subject)))
-            found = re.search(f"(?a{options}){text}", subject)
-            if not (found and options == "m" and found.start() == len(subject) and subject.endswith("\n")):
-                assert results[-1] == bool(found), (text, options, subject)
-            assert subject.startswith(pattern.form.prefix) or not results[-1]
-    assert 2_000 < sum(results) < len(results) - 2_000
+    for _ in range(count):
+        flags = dice.sample([re.ASCII, re.IGNORECASE, re.MULTILINE, re.DOTALL, re.VERBOSE], dice.randrange(3))
+        pattern = re.compile(dice.choice(["{}", "{}", "^{}$"]).format(random_pattern(dice)), sum(flags))
+        wanted = parse_filter(filter_text({"a": pattern}))
+        for _ in range(15):
+            subject = "".join(dice.choices(CHARACTERS, k=dice.randrange(7)))
+            results.append(finished(wanted.test({"a": subject})))
+            assert results[-1] == bool(pattern.search(subject)), (pattern, subject)
+    assert 0.1 < sum(results) / len(results) < 0.9
+
+
+@pytest.mark.exhaustive
+def test_every_character_has_the_classes_and_cases_of_re():
+    everything = "".join(map(chr, range(sys.maxunicode + 1)))
+    cased = "".join(each for each in everything if each.lower() != each or each.upper() != each)
+    for dialect, flag in ((Dialect.PYTHON, re.UNICODE), (Dialect.PYTHON_ASCII, re.ASCII)):
+        for letter in "dsw":
+            assert list(filter(shorthand_test(letter, dialect), everything)) == re.findall(
+                "\\" + letter, everything, flag
+            )
+        for each in cased:
+            assert set(case_variants(each, dialect)) == set(re.findall(each, cased, flag | re.IGNORECASE))
 
 
 @dataclass
@@ -141,18 +178,48 @@ def test_the_nodes_decide_only_the_texts_in_which_they_find_what_python_finds(te
     for subject in ("a", "ab", "a\n", "a\x85b", "aé", "\u0663", "\u212a"):
         record = json.dumps({"a": subject}).encode()
         is_found = bool(pattern.search(subject))
+        assert holds(pattern, subject) == is_found
         assert parse_filter(certain).matches(record) <= is_found <= parse_filter(wanted.sent).matches(record), subject
 
 
-def test_no_step_searches_a_long_text_at_once():
-    record = json.dumps({"a": "x" * 1_000_000 + "tea with milk"}).encode()
-    wanted = parse_filter('{"a": {"$regex": "tea.{0,40}milk"}}')
-    assert wanted.matches(record)
-    steps = list(wanted.test(json.loads(record)))
-    assert max(steps) < patterns.CALL_WORK_MAX < len(record) * 100 < sum(steps)
-    with pytest.raises(InvalidRequest, match=r"a text of 1000013: replace \* and \+"):
-        parse_filter('{"a": {"$regex": "tea.*milk"}}').matches(record)
-    assert holds({"$regex": "tea.*milk"}, "x" * 100_000 + "tea with milk")
+@pytest.mark.parametrize(
+    ("pattern", "ending"),
+    [
+        (r"\pL+ing", "ruling"),
+        (r"\pL{1,20}ing", "ruling"),
+        ("e.{0,200}ing!", "ruling!"),
+        (r"https?://[^\s/]+(/\S*)?", "https://example.org/a"),
+        (r"(?i)\b(coffee|juice|water)\b", "Water"),
+        (re.compile(r"\b[\w.+-]{1,64}@\w+\.\w{2,}$"), "zoë@café.fr"),
+    ],
+)
+def test_an_ordinary_pattern_searches_100_kb_in_short_steps(pattern, ending):
+    text = "ing! @ http " + "Zoë has tea at home. " * 5_000
+    wanted = parse_filter(filter_text({"a": {"$regex": pattern}}))
+    steps = list(wanted.test({"a": text}))
+    assert max(steps) < WORK_PER_SLICE < sum(steps) < 10 * len(text)
+    assert [finished(wanted.test({"a": each})) for each in (text, text + ending)] == [False, True]
+
+
+def test_the_strings_of_a_record_share_one_work_limit(monkeypatch):
+    monkeypatch.setattr(patterns, "RECORD_WORK_MAX", 100_000)
+    texts = [f"c{random.Random(seed).getrandbits(60):b}" for seed in range(20)]
+    assert not holds({"$regex": "1[01]{30}c"}, texts[0])
+    with pytest.raises(InvalidRequest, match="replace large counts"):
+        holds({"$regex": "1[01]{30}c"}, texts)
+    assert not holds({"$regex": "1[01]+c"}, texts)
+
+
+def test_a_paused_search_survives_the_loss_of_the_cache(monkeypatch):
+    monkeypatch.setattr(pattern_automaton, "CACHE_BYTES_MAX", 0)
+    pattern = patterns.parse_pattern("^(xy)+z", "")
+    assert finished(pattern.search("xyz"))
+    for pause in range(8):
+        paused = pattern.search("xyxyxyxyz")
+        for _ in range(pause):
+            next(paused)
+        assert not finished(pattern.search("xyxz"))
+        assert finished(paused)
 
 
 def test_a_value_that_is_not_utf_8_matches_nothing():

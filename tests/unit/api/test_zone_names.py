@@ -124,3 +124,9 @@ def test_files_with_and_without_the_changes_of_the_rule(monkeypatch):
         )
         monkeypatch.setattr(zone_histories, "read_history", {"Europe/London": history}.get)
         assert time_zones._resolved.__wrapped__("Europe/London") == zone
+
+
+def test_a_system_without_zone_files_uses_the_required_package(monkeypatch):
+    zone = TimeZone.parse("Europe/London")
+    monkeypatch.setattr(zoneinfo, "TZPATH", ())
+    assert time_zones._resolved.__wrapped__("Europe/London") == zone

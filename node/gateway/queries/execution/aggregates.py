@@ -99,7 +99,8 @@ class Aggregates:
         check_notation_enabled(aggregation, topology.feature_level)
         if aggregation.refuse_if is not None and topology.feature_level < VALUES_LEVEL:
             raise not_enabled(VALUES_LEVEL, topology.feature_level)
-        identity = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode(), encoded]
+        wanted = parse_filter(criteria.filter or "{}")
+        identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
         progress = Progress()
         if request.page_token:

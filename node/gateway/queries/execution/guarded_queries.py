@@ -141,7 +141,7 @@ class Examination:
             if key in self._tested:  # a record has the place of its first entry
                 continue
             self._tested.add(key)
-            if self._filter.is_empty or (yield from self._filter.matches_sliced(value_in_row(row))):
+            if self._filter.is_empty or (yield from self._filter.matches_sliced(value_in_row(row), key)):
                 self.matches.append((key, row))
                 if len(self.matches) == self._limit:
                     self._ended_at = pair
@@ -289,7 +289,7 @@ def results_of(asked: Asked, planned: QueryPlan, stored: list[Match], *, is_in_o
     for key, value in asked.own_writes.items():
         if value is None or not is_in_shard(key, request.criteria.prefix, asked.tag):
             continue
-        if planned.filter.is_empty or (yield from planned.filter.matches_sliced(value)):
+        if planned.filter.is_empty or (yield from planned.filter.matches_sliced(value, key)):
             matches.append((key, UNWRITTEN_ROW + value))
     if request.count_only:
         return matches

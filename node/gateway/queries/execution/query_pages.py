@@ -73,7 +73,8 @@ def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> Non
 
 
 def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
-    text, fields = parse_filter(request.criteria.filter or "{}").text, [str(each).encode() for each in order.fields]
+    text = parse_filter(request.criteria.filter or "{}").identity
+    fields = [str(each).encode() for each in order.fields]
     fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
     return criteria_checksum(request, text, fields, descending=order.descending)
 
@@ -157,7 +158,7 @@ class QueryPages:
         self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
     ) -> queries_pb2.QueryResponse:
         criteria = request.criteria
-        identity = [criteria.prefix, criteria.hash_tag, planned.filter.text.encode()]
+        identity = [criteria.prefix, criteria.hash_tag, planned.filter.identity.encode()]
         checksum = page_token.query_checksum("", "walk", identity, descending=False)
         keys, token = await self._pipeline.walk(by_criteria(criteria, planned), asking, request.page_token, checksum)
         return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)

@@ -100,7 +100,7 @@ class UniqueLookups:
             raise unreadable("the record", error) from error
         needs_memory = (test.filter is not None or result.fields) and has_many_values(row)
         async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if test.filter is not None and not await row_matches(test.filter, row):
+            if test.filter is not None and not await row_matches(test.filter, key, row):
                 return None
             if result.fields and result.with_records:
                 ((_, row),) = await with_pauses(projected([(key, row)], result.fields))

@@ -31,9 +31,9 @@ def filter_of(request: Filterable, topology: Topology) -> Filter | None:
 
 def filter_identity(wanted: Filter | None) -> list[Sequence[bytes]]:
     """What binds a page token to a filter. Without one it adds nothing, so the tokens of earlier releases fit."""
-    return [] if wanted is None else [(b"filter", wanted.text.encode())]
+    return [] if wanted is None else [(b"filter", wanted.identity.encode())]
 
 
-async def row_matches(wanted: Filter, row: bytes) -> bool:
+async def row_matches(wanted: Filter, key: bytes, row: bytes) -> bool:
     """Tests one record that the gateway has read, with pauses (P8)."""
-    return await with_pauses(wanted.matches_sliced(value_in_row(row)))
+    return await with_pauses(wanted.matches_sliced(value_in_row(row), key))

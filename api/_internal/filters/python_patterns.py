@@ -1,0 +1,85 @@
+r"""Writes a compiled pattern into a filter, so that it selects the strings that `re` finds.
+
+Python and PCRE read most patterns alike. Any other, such as one with `\w`, starts with the marker of its dialect.
+"""
+
+import re
+from enum import Enum, auto
+from functools import lru_cache
+from typing import Any
+
+from .pattern_characters import VARIANTS_OF_ASCII, Assertion, Dialect
+from .pattern_syntax import NOT_EMPTY, BadPattern, parse_program
+
+UNUSUAL_TEXT = {"$regex": r"[^\t\n\r -~]|\n\z|\A\z"}
+r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
+
+_OPTIONS = {"i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE, "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE}
+_UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
+_FOLDED_TO_ASCII = re.compile(rf"[{VARIANTS_OF_ASCII}]|-\\?[^\x00-\u012f]|\\[uU]")
+_UNLIKE_LAYOUT = re.compile(r"[\x85\u200e\u200f\u2028\u2029]|#.*\\\n|\(\?#[^)]*\\\)")
+"""To Python these are no spaces in a verbose pattern, and a comment continues after a backslash."""
+_MARKED = re.compile(
+    r'("\$regularExpression":\{"options":"[a-z]*","pattern":")'
+    f"(?:{re.escape(Dialect.PYTHON.value)}|{re.escape(Dialect.PYTHON_ASCII.value)})(?:{re.escape(NOT_EMPTY)})?"
+)
+
+
+class Difference(Enum):
+    """The strings for which a pattern may have different results in Python and in PCRE."""
+
+    NONE = auto()
+    UNUSUAL_TEXTS = auto()
+    ANY_TEXT = auto()
+
+
+@lru_cache(maxsize=256)
+def difference_from_pcre(text: str, options: str) -> Difference:
+    try:
+        program = parse_program(text, options)
+    except BadPattern:  # if Python's dialect has the same problem, parsing the filter reports it
+        return Difference.ANY_TEXT
+    if "[:" in program.escapes or _UNLIKE_LAYOUT.search(text):
+        return Difference.ANY_TEXT
+    if program.is_caseless:
+        return Difference.ANY_TEXT if _FOLDED_TO_ASCII.search(text) else Difference.UNUSUAL_TEXTS
+    if Assertion.LINE_START in program.instructions or program.escapes & _UNLIKE_ESCAPES:
+        return Difference.UNUSUAL_TEXTS
+    return Difference.NONE
+
+
+def pattern_with_dialect(compiled: Any) -> dict[str, str]:
+    r"""`written_pattern`, with the marker that it needs. A pattern of PyMongo, or of bytes, stays PCRE.
+
+    >>> pattern_with_dialect(re.compile(r"\w"))
+    {'pattern': '(?#python)\\w', 'options': ''}
+    """
+    written = written_pattern(compiled)
+    is_python = isinstance(compiled, re.Pattern) and isinstance(compiled.pattern, str)
+    if is_python and difference_from_pcre(written["pattern"], written["options"]) is not Difference.NONE:
+        dialect = Dialect.PYTHON_ASCII if compiled.flags & re.ASCII else Dialect.PYTHON
+        # Before Python 3.14, `\B` does not hold in an empty string.
+        skips_empty = r"\B" in compiled.pattern and not compiled.search("")
+        written["pattern"] = dialect.value + (NOT_EMPTY if skips_empty else "") + written["pattern"]
+    return written
+
+
+def without_dialects(canonical_filter: str) -> str:
+    """The filter as a client of version 0.4.0 writes it."""
+    return _MARKED.sub(r"\1", canonical_filter)
+
+
+def is_compiled(value: object) -> bool:
+    """Whether it is a pattern of `re`, or of PyMongo, which need not be installed."""
+    return isinstance(value, re.Pattern) or (type(value).__module__, type(value).__name__) == ("bson.regex", "Regex")
+
+
+def written_pattern(compiled: Any) -> dict[str, str]:
+    """What PyMongo sends for a compiled pattern. Raises ValueError for bytes that are not UTF-8.
+
+    >>> written_pattern(re.compile("^a", re.IGNORECASE))
+    {'pattern': '^a', 'options': 'i'}
+    """
+    text = compiled.pattern if isinstance(compiled.pattern, str) else compiled.pattern.decode()
+    options = "".join(letter for letter, flag in _OPTIONS.items() if compiled.flags & flag)
+    return {"pattern": text, "options": options.replace("u", "")}  # MongoDB ignores it
