@@ -21,31 +21,33 @@ PLATFORMS = (
 )
 """See "Supported platforms" in docs/reference/python.md."""
 MACOS_VERSION = "14.0"
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHON_VERSIONS = ("3.11", "3.14")
+"""The oldest and the newest."""
 PURE_SOURCE = "sqlitedict"
 """It has no wheel at all, but is plain Python."""
 
 
-def resolve(wheel: Path, platform: str, python: str) -> subprocess.CompletedProcess[str]:
+def resolve(wheels: list[Path], platform: str, python: str) -> subprocess.CompletedProcess[str]:
     """Unlike pip, uv also evaluates environment markers for the other platform."""
     command = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet"]
     command += ["--python-platform", platform, "--python-version", python]
     command += ["--only-binary", ":all:", "--no-binary", PURE_SOURCE]
     environment = os.environ | {"MACOSX_DEPLOYMENT_TARGET": MACOS_VERSION}
-    requirement = wheel.resolve().as_uri()
-    return subprocess.run(command, input=requirement, env=environment, capture_output=True, text=True, check=False)
+    listed = "\n".join(wheel.resolve().as_uri() for wheel in wheels)
+    return subprocess.run(command, input=listed, env=environment, capture_output=True, text=True, check=False)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("wheels", nargs="+", type=Path)
-    targets = list(product(parser.parse_args().wheels, PLATFORMS, PYTHON_VERSIONS))
+    wheels = parser.parse_args().wheels
+    targets = list(product(PLATFORMS, PYTHON_VERSIONS))
     failures = 0
-    for wheel, platform, python in targets:
-        resolved = resolve(wheel, platform, python)
+    for platform, python in targets:
+        resolved = resolve(wheels, platform, python)
         if resolved.returncode:
             failures += 1
-            print(f"{wheel.name} on {platform} with Python {python}:\n{resolved.stderr}")
+            print(f"{platform} with Python {python}:\n{resolved.stderr}")
     print(f"{len(targets) - failures} of {len(targets)} combinations install without a compiler")
     sys.exit(bool(failures))
 

@@ -190,10 +190,12 @@ async def test_a_costly_pattern_names_its_record_but_never_a_hidden_one(monkeypa
         await node.gateway.mutate(kv_pb2.SetRequest(key=b"bob/1", value=b'{"tag": "x", "text": "costly"}'), soon(node))
         scanned = {"text": wanted["text"]}
         for number, count_only, given in product(range(3), (False, True), (wanted, scanned)):
-            gateway = made.node(number).gateway
+            node = made.node(number)
             asked = request(given, count_only=count_only)
             asked.criteria.allow_scan = True
-            assert not (await gateway.query(asked, soon(node), ANN)).records
+            assert not (await node.gateway.query(asked, soon(node), ANN)).records
             asked.criteria.prefix = b"bob/"
             with pytest.raises(InvalidRequest, match="too much work for the record 'bob/1'"):
-                await gateway.query(asked, soon(node), None)
+                await node.gateway.query(asked, soon(node), None)
+            with pytest.raises(InvalidRequest, match="too much work for the record 'bob/1'"):
+                await node.gateway.aggregate(queries_pb2.AggregateRequest(criteria=asked.criteria), soon(node), None)

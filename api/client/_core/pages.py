@@ -28,6 +28,7 @@ from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
+from .earlier_patterns import remove_dialects
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
@@ -239,6 +240,7 @@ class Pages:
         for field, _ in selection.ListFields():
             if field.name not in SELECTING_FIELDS:
                 selection.ClearField(field.name)
+        remove_dialects(selection)  # tokens outlast an upgrade
         return xxh32_digest(sized(self._key_prefix) + selection.SerializeToString(deterministic=True))
 
 

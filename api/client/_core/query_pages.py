@@ -16,6 +16,7 @@ from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
 from ..results import QueryExplanation
 from . import wire
+from .earlier_patterns import remove_dialects
 from .pages import Pages, encode_token
 
 OFFSET_MARK = b"\x00offset"
@@ -174,6 +175,7 @@ class QueryPages(Pages):
     def _checksum(self) -> bytes:
         selection = queries_pb2.QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
         selection.criteria.ClearField("allow_scan")
+        remove_dialects(selection)  # tokens outlast an upgrade
         return xxh32_digest(b"query" + selection.SerializeToString(deterministic=True))
 
 
