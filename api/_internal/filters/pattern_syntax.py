@@ -39,7 +39,7 @@ _ASSERTIONS = {
     r"\b": Assertion.WORD_BOUNDARY,
     r"\B": Assertion.NO_WORD_BOUNDARY,
 }
-_COUNTS = {"*": (0, None), "+": (1, None), "?": (0, 1)}
+_COUNTS: dict[str, tuple[int, int | None]] = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 class BadPattern(Exception):
