@@ -392,6 +392,7 @@ class RunningNode:
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()
+            described.healing_shortage = self.rebalancing.healing_forecast.shortage
         return described
 
     async def _run(self) -> None:
@@ -426,6 +427,7 @@ class RunningNode:
         spawn("rebalancer", self.rebalancing.rebalancer.run())
         spawn("witness", self.rebalancing.witness.run())
         spawn("healer", self.rebalancing.healer.run())
+        spawn("healing_forecast", self.rebalancing.healing_forecast.run())
         spawn("replica_gc", self.rebalancing.replica_gc.run())
         self.snapshots.start()
         self._connect_to_members()

@@ -353,6 +353,8 @@ def healing_problems(report: ClusterReport) -> Iterator[Problem]:
     for wait in report.healing.waits:
         if wait.is_blocked:
             yield DEGRADED, "HEALING_BLOCKED", wait.message
+    if shortage := max((each.healing_shortage for each in report.descriptions.values()), default=""):
+        yield HEALTHY, "NO_ROOM_TO_HEAL", shortage
     vacated = (node for node in report.topology.nodes if node.state is NodeState.VACATED)
     if names := sorted(node.name for node in vacated if node.id not in report.descriptions):
         are = counted(names, "node is", "nodes are")

@@ -8,6 +8,7 @@ HEALTH_ADVICE = {
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
     "MOVE_BLOCKED": "Free some space, or add a node, and the moves resume automatically.",
+    "NO_ROOM_TO_HEAL": "Enlarge those disks, delete records or add a node before a host fails.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "COPY_STALLED": "Remove the cause that it names, and the transfer resumes by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",

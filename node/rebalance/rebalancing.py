@@ -9,6 +9,7 @@ from .admin_commands import AdminCommands
 from .cluster_upgrade import ClusterUpgrade
 from .decommission import Decommission
 from .healer import Healer
+from .healing_forecast import HealingForecast
 from .node_admission import NodeAdmission
 from .placements import PlacementService
 from .rebalancer import PlacementCollector, Rebalancer
@@ -112,6 +113,13 @@ class Rebalancing:
             router=router,
             run_in_thread=run_in_thread,
             log=context.log,
+            warn=context.warn,
+        )
+        self.healing_forecast = HealingForecast(
+            topology_changes=self.topology_changes,
+            placement_collector=self.placement_collector,
+            run_in_thread=run_in_thread,
+            clock=context.clock,
             warn=context.warn,
         )
 

@@ -123,6 +123,24 @@ def test_moves_wait_for_room_and_clients_go_on_writing(
     run_without_faults(scenario)
 
 
+def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.join()
+        await cluster.wait_until_settled()
+        await cluster.change_topology(ClusterOperation(heal_after_s=600))
+        await cluster.write_records(20)
+        devices = [SharedDevice([machine], 100) for machine in cluster.machines]
+        await pass_time(3)
+        assert "not enough disk space on n" in (await problems(cluster))["NO_ROOM_TO_HEAL"]
+        for device in devices:
+            device.total_bytes += DISK_RESERVE_BYTES
+        await pass_time(2)
+        assert not await problems(cluster)
+
+    monkeypatch.setattr("ringhold.node.rebalance.healing_forecast.INTERVAL_S", 0.5)
+    run_without_faults(scenario)
+
+
 def test_copies_leave_the_reserve_alone_although_their_estimates_are_far_too_low() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
         await load(cluster)

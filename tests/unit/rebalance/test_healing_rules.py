@@ -8,6 +8,7 @@ import pytest
 from support.ring_nodes import node_record
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport, WitnessReply
+from ringhold.node.rebalance.healing_forecast import find_shortage
 from ringhold.node.rebalance.healing_rules import FORGET_S, Decision, Evidence, decide
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.room import GROWTH_FACTOR, ReportedSpace
@@ -193,6 +194,17 @@ def test_compression_counts_only_between_nodes_with_the_same_engine(source: str,
         witness.room_bytes = GROUP_BYTES
         space.rooms[node_id] = RoomReport(engine=target)
     assert verdict(decide(seen)) == expected
+
+
+@pytest.mark.parametrize(
+    ("nodes", "full", "is_short"),
+    [("a b c d", "b", True), ("a b c d", "", False), ("a b c d e", "b", False), ("a:1 b:1 c:1 d:1", "b", False)],
+)
+def test_the_forecast_warns_only_if_more_space_would_help(nodes: str, full: str, is_short: bool) -> None:
+    placements = evidence(cluster(nodes), {}).placements
+    for node in placements.topology.nodes:
+        placements.space.rooms[node.id] = RoomReport(room_bytes=-1 if node.id in full else 10**9)
+    assert bool(find_shortage(placements)) == is_short
 
 
 def test_nothing_is_vacated_while_a_size_may_lack_its_index_rows() -> None:
