@@ -16,7 +16,7 @@ from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, trun
 from ..statemachine.encoding import value_in_row
 from ..statemachine.query_spec import QuerySpec
 from ..storage.engine import EngineView, KeyRange
-from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
+from ..storage.keyspace import END, PREFIX_BYTES, Bounds, bounds_after, escape, row_key
 from .merged_ranges import MergedRanges
 from .queries import (
     HELD_BYTES_MAX,
@@ -50,6 +50,10 @@ CHUNK_ROWS_MAX = 256
 
 SIEVED_AFTER_MISSES = 8
 """The sieve makes a match dearer, so it is used only once the misses of a page exceed its matches by so many."""
+
+PAIRS_PER_SEEK = 4
+"""After a skip, it reads at most this many pairs per group, which costs about as much as seeking in the groups.
+Raising it wastes reads before the next skip. Lowering it wastes seeks where the skips are short."""
 
 Candidate: TypeAlias = tuple[bytes, int, bytes | None]
 """(pair, its group, the stored row of its record)."""
@@ -248,8 +252,9 @@ def _index_matches(
         next_pairs = MergedRanges(view=view, groups=groups, spec=spec).next_pairs
     found: list[Match] = []
     size = skipped = 0
+    limit_max = per_slice(PAIR_WORK)
     while True:
-        limit = min(examination.expected(len(found)), per_slice(PAIR_WORK))
+        limit = min(examination.expected(len(found)), limit_max)
         entries = entries.with_limits(
             matches_max=limit, examined_max=spec.limits.examined_max - examination.examined - skipped
         )
@@ -277,9 +282,26 @@ def _index_matches(
             return NodeMatches(found, has_more=False, read_until=read.read_until)
         if examination.examined + skipped >= spec.limits.examined_max or not examination.has_work_left():
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
-        entries = entries.with_source(
-            bounds=bounds_after(entries.source.bounds, pairs[-1][0], descending=spec.source.descending)
-        )
+        rest, limit_max = yield from _next_read(entries, pairs, len(groups))
+        if rest.end and rest.start >= rest.end:
+            return NodeMatches(found, has_more=False)
+        entries = entries.with_source(bounds=rest)
+
+
+def _next_read(spec: QuerySpec, pairs: Sequence[GroupPair], groups: int) -> Sliced[tuple[Bounds, int]]:
+    """The bounds that remain after some pairs, and the most pairs to read next.
+
+    This is a skip scan: once a job is not yet due, the later jobs of its priority need not be read.
+    """
+    descending, skip_to = spec.source.descending, spec.test.skip_to
+    start, end = rest = bounds_after(spec.source.bounds, pairs[-1][0], descending=descending)
+    limit_max = per_slice(PAIR_WORK)
+    if skip_to is None or not (edge := skip_to(pairs[-1][0])):
+        return rest, limit_max
+    yield groups * SEEK_WORK
+    if skip_to(pairs[len(pairs) // 2][0]) == edge:  # the run of rejected pairs is long, so the next may be too
+        limit_max = min(limit_max, PAIRS_PER_SEEK * groups)
+    return Bounds(start, min(end, edge)) if descending else Bounds(max(start, edge), end), limit_max
 
 
 def _scan_matches(

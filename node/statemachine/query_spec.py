@@ -134,6 +134,8 @@ class RecordTest(Struct, frozen=True):
     """On the value of the record (filtered_queries.py)."""
     entries: Callable[[bytes], bool] | None = None
     """False for a pair whose record can't meet the filter, and needs not be read. Only the leader sets it."""
+    skip_to: Callable[[bytes], bytes] | None = None
+    """For a pair that `entries` rejects: the edge up to which it rejects all following pairs too. Else empty."""
     is_covered: bool = False
     """For a count: each selected entry proves the filter, unless it is from a nested array (covered_filters.py)."""
 

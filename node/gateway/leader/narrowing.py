@@ -16,13 +16,24 @@ from typing import NamedTuple
 
 from ....api._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from ....api._internal.indexes.index_values import COMPOUND, join_fields
+from ....api._internal.keys import prefix_end
 from ....api._internal.slicing import Sliced
 from ...reading.queries import RANGES_MAX
 from ...reading.united_indexes import united_ranges
 from ...statemachine.array_fields import field_number
 from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec, Source
-from ...storage.keyspace import END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, fixed_fields, leading_fields
+from ...storage.keyspace import (
+    END,
+    ESCAPED_FIELD_END,
+    ESCAPED_NULL,
+    NOTHING,
+    Bounds,
+    escape,
+    escaped_fields,
+    fixed_fields,
+    leading_fields,
+)
 from ..queries.planning.field_bounds import ANY_VALUE, Scope, Values
 from ..queries.planning.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
 
@@ -63,7 +74,8 @@ def narrowed(
         spec = _with_ranges(spec, (yield from _cut(ranges, definition, fixed, allowed.pop(fixed))))
     if len(definition.fields) > 1 and (tests := _field_tests(allowed, source)):
         spec = spec.with_test(
-            entries=partial(_may_match, _needle(allowed), tests, COMPOUND if source.merged_fields else b"")
+            entries=partial(_may_match, _needle(allowed), tests, COMPOUND if source.merged_fields else b""),
+            skip_to=None if source.merged_fields else partial(_skip_to, tests, descending=source.descending),
         )
     return spec
 
@@ -151,3 +163,22 @@ def _may_match(needle: bytes, tests: Sequence[FieldTest], missing_tag: bytes, pa
         if not (has_null if fields[place] == ESCAPED_NULL else bisect_right(edges, fields[place]) % 2):
             return False
     return True
+
+
+def _skip_to(tests: Sequence[FieldTest], pair: bytes, *, descending: bool) -> bytes:
+    """The next allowed value of the first field that fails its test, or else the end of the fields before that one."""
+    fields = escaped_fields(pair)
+    for place, edges, has_null in tests:
+        if place >= len(fields) - 1:
+            break
+        is_null = fields[place] == ESCAPED_NULL
+        below = 0 if is_null else bisect_right(edges, fields[place])
+        if has_null if is_null else below % 2:
+            continue
+        leading = leading_fields(pair, place)
+        if not descending:
+            return leading + edges[below] + ESCAPED_FIELD_END if below < len(edges) else prefix_end(leading)
+        if below:
+            return leading + edges[below - 1] + ESCAPED_FIELD_END
+        return prefix_end(leading + ESCAPED_NULL) if has_null else leading
+    return b""

@@ -12,7 +12,7 @@ from support.planner_cases import Cases
 from support.record_group import GROUP
 
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
 from ringhold.api._internal.slicing import finished
 from ringhold.node.gateway.leader import narrowing
 from ringhold.node.gateway.queries.planning import field_bounds, index_choice
@@ -72,6 +72,9 @@ def check_seed(seed, seen):
     cases = Cases(seed)
     dice = cases.dice
     definition = cases.definition("i")
+    if seed % 4 == 2:
+        places = frozenset(place for place in range(len(definition.fields)) if seed >> (2 + place) & 1)
+        definition = replace(definition, rules=SIGNED_RULES, descending=places)
     group = IndexedGroup(replace(definition, rules=2) if seed % 2 else definition)
     (definition,) = group.definitions
     # Most groups get only such arrays as leave no trace in the entries, which are the dangerous ones.
@@ -117,7 +120,7 @@ def test_narrowed_pages_have_what_the_model_has(seeds):
 
 
 def group_with(fields, documents):
-    group = IndexedGroup(IndexDefinition.parse("i", b"", fields.split()))
+    group = IndexedGroup(IndexDefinition.parse("i", b"", fields.split(), rules=SIGNED_RULES))
     group.store({b"%d" % number: json.dumps(each).encode() for number, each in enumerate(documents)})
     return group
 
@@ -148,6 +151,18 @@ TEENS = {"$gte": 10, "$lt": 20}
 def test_nothing_is_read_that_the_entries_rule_out(fields, wanted, order, expected):
     documents = [{"n": n, "o": {"n": n}, "odd": n % 2 == 1, "tags": ["a", "b"]} for n in range(50)]
     assert reads(group_with(fields, documents), wanted, order) == expected
+
+
+@pytest.mark.parametrize("fields", ["a n", "-a n", "a -n"])
+def test_runs_of_rejected_entries_are_skipped(fields):
+    documents = [{"a": a, "n": n} for a in range(2) for n in (None, *range(40))]
+    group = group_with(fields, documents)
+    for condition, count in (({"$lt": 0}, 0), ({"$gte": 19, "$lt": 21}, 4), ({"$in": [None, 39]}, 4)):
+        for order in ("a", "-a"):
+            spec, _ = planned(group.definitions[0], {"a": {"$gte": 0}, "n": condition}, [order], limit=1)
+            view = View(group.rows)
+            assert len(all_pages(group, view, spec, lambda: True)) == count
+            assert len(view.keys) < (40 if count else 12), (condition, order)
 
 
 @pytest.mark.parametrize(
