@@ -102,3 +102,5 @@ LAG_REPORTS_LEVEL = 5
 """A node that supports this level reports its lag, whatever the level of its cluster."""
 PYTHON_PATTERNS_LEVEL = 5
 """Every leader reads a compiled pattern as Python does."""
+EMPTY_BUILDS_LEVEL = 5
+"""An index build counts the records that get no entry."""

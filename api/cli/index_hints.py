@@ -40,6 +40,13 @@ def note_unknown_fields(client: "Client", index: "DeclaredIndex") -> None:
                 print_note(f"note: the field {path!r} is not in the first {count_text(len(records), 'record')}{hint}")
 
 
+def note_empty_build(index: "DeclaredIndex") -> None:
+    from ..client._core.declared_indexes import empty_build_text
+
+    if index.built_empty:
+        print_note(f"note: {empty_build_text(index)}")
+
+
 def paths_in(value: object, above: str = "") -> Iterator[str]:
     """The dotted paths of all fields of a JSON value.
 

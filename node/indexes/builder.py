@@ -6,12 +6,15 @@ A partition that has nothing to build takes the steps of its survey (survey.py).
 Followers apply each step as soon as it is committed, because applying many at once would delay client commands.
 """
 
+from collections.abc import Sequence
+
+from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of
 from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
-from ...ring.feature_levels import COVERED_COUNTS_LEVEL, SURVEYS_LEVEL
+from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -20,12 +23,13 @@ from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..runtime.slices import with_pauses
 from ..statemachine.array_fields import DONE, NOT_BEGUN
-from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_copy
+from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, has_built_no_entry, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
 from ..statemachine.encoding import (
     DERIVED,
     NO_INDEXES,
     ROW_HEAD_BYTES,
+    StoredRecord,
     decode_indexes,
     decode_row,
     encode_derived,
@@ -181,6 +185,8 @@ class IndexBuilder:
             raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error
 
     async def _propose(self, group: int, index: LocalIndex, step: IndexStep) -> None:
+        if self._context.topology_store.topology.feature_level < EMPTY_BUILDS_LEVEL:
+            step.records_without_entries = step.records_filtered_out = 0
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         cost = cost_to_append(
             len(command), [(each.key, with_derived(NO_INDEXES, each.entries)) for each in step.records]
@@ -203,17 +209,16 @@ def next_step(
     """
     entry = index.entry
     name = stored_name(entry)
-    deriver = deriver_of(definition_of(entry)) if index.state == BUILDING else deriver_of()
+    definition = definition_of(entry)
+    deriver = deriver_of(definition) if index.state == BUILDING else deriver_of()
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
     step, size, examined = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0, 0
     cost, room, no_room = Cost(), room or BuildRoom(), ""
+    is_empty = index.state == BUILDING and has_built_no_entry(index)
     for stored_key, stored in reader.scan(start, end, limit=STEP_RECORDS_MAX, bytes_max=STEP_BYTES_MAX):
         key, row = stored_key[keyspace.PREFIX_BYTES :], verify_checksum(stored)
-        try:
-            record, derived = decode_row(row), decode_indexes(row[ROW_HEAD_BYTES:], DERIVED)
-        except ValueError as error:
-            raise Damaged(f"a row can't be read: {error}") from error
+        record, derived = _decoded(row)
         cost.work += decoding_work(row[ROW_HEAD_BYTES:])
         try:
             entries = yield from cost.counting(deriver.entries_sliced(key, record.value))
@@ -222,6 +227,9 @@ def next_step(
         except NotIndexable as error:
             step.records.add(key=key, version=record.version, problem=str(error))
         else:
+            is_empty = is_empty and not entries
+            if is_empty:
+                yield from cost.counting(_count_without_entry(step, definition, record.value))
             old = [each for each in derived if each[0] == name]
             if entries and entries != old and (no_room := room.problem(key)):
                 step.records.add(key=key, version=record.version, problem=no_room)
@@ -240,3 +248,19 @@ def next_step(
     if examined and not (no_room and index.records_failed):
         step.next = key + b"\x00"
     return step
+
+
+def _decoded(row: bytes) -> tuple[StoredRecord, Sequence[tuple[str, bytes]]]:
+    """The record and its derived entries. Raises Damaged."""
+    try:
+        return decode_row(row), decode_indexes(row[ROW_HEAD_BYTES:], DERIVED)
+    except ValueError as error:
+        raise Damaged(f"a row can't be read: {error}") from error
+
+
+def _count_without_entry(step: IndexStep, definition: IndexDefinition, value: bytes) -> Sliced[None]:
+    """It is normal that no record matches the filter of a partial index, so those records are counted separately."""
+    if definition.filter is None or (yield from definition.filter.matches_sliced(value)):
+        step.records_without_entries += 1
+    else:
+        step.records_filtered_out += 1

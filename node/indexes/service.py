@@ -24,6 +24,7 @@ from ..statemachine.catalog import (
     CatalogCopy,
     definition_of,
     entry_of,
+    has_built_no_entry,
     rules_of,
 )
 from ..statemachine.stored_names import public_name, stored_name
@@ -102,7 +103,7 @@ class IndexService:
         rules_max = request.rules_max or rules_max
         name = parse_requested(sent, POSITION_RULES).name  # what a sign means depends on the existing index
         self.catalogs.check_enabled()
-        coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
+        coordinator, is_new, user = self.coordinator, False, self._permissions(author)
         while True:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = current_entry(catalog, name)
@@ -122,7 +123,7 @@ class IndexService:
                 self._note_starter(entry, user)
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
-                    may_retry = False
+                    is_new = True
                 continue
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
@@ -130,8 +131,8 @@ class IndexService:
                 message = f"index {name!r} has another definition: drop it first, or rebuild it"
                 raise error_for(Reason.CHANGE_REFUSED, message)
             index = describe_with_successor(entry, catalog, copies, user)
-            if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
-                return pb2.CreateIndexResponse(index=index)
+            if is_new or index.state != pb2.INDEX_STATE_FAILED:
+                return pb2.CreateIndexResponse(index=index, is_new=is_new)
             await self._quotas.check(user, entry.prefix, deadline)
             self._note_starter(entry, user)
             if await self._build_again(entry, catalog, copies, deadline):
@@ -384,6 +385,8 @@ def describe(
     counted = [part for part in parts if part.state != NAME_TAKEN] if may_read(entry.prefix) else []
     described.records_done = sum([part.records_done for part in counted])
     if not is_unfinished:
+        is_empty = all(map(has_built_no_entry, counted)) and any(part.records_without_entries for part in counted)
+        described.built_empty = is_empty and described.state == pb2.INDEX_STATE_READY
         described.records_total = described.records_done
     elif may_read(b""):  # the estimate is the number of all records, under any prefix
         estimates = [part.records_total if part.state in (BUILDING, DROPPING) else 0 for part in counted]

@@ -90,6 +90,11 @@ def entry_of(definition: IndexDefinition, index_id: int) -> CatalogEntry:
     )
 
 
+def has_built_no_entry(index: LocalIndex) -> bool:
+    """Whether the build is known to have given no record an entry so far."""
+    return index.records_done == index.records_without_entries + index.records_filtered_out
+
+
 def has_failed(index: LocalIndex) -> bool:
     return index.state in (FAILED, NAME_TAKEN)
 

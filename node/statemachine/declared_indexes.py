@@ -213,6 +213,8 @@ class DeclaredIndexes:
             if has_problems:
                 del index.failures[failures_max:]
         index.records_done += step.examined
+        index.records_without_entries += step.records_without_entries
+        index.records_filtered_out += step.records_filtered_out
         if not step.next:
             index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
 

@@ -193,6 +193,18 @@ def test_a_unique_index_is_declared_and_shown(served: Served) -> None:
     served.client.drop_index("mail")
 
 
+def test_a_descending_index_is_declared_and_an_empty_build_is_shown(served: Served) -> None:
+    browser = served.browser()
+    served.client.set("score/old", "{}")
+    assert browser.post("indexes", name="best", prefix="score/", fields="-points, name").status == 303
+    served.client.create_index("best", prefix="score/", fields=["-points", "name"])
+    assert "'best' got no entries" in browser.get("indexes").text
+    for points in (1, 2):
+        served.client.set(f"score/{points}", f'{{"points": {points}, "name": "ann"}}')
+    assert re.findall(r"(\d), ann", browser.get("query", index="best", **{"from": "0"}).text) == ["2", "1"]
+    served.client.drop_index("best")
+
+
 def test_the_editor_says_where_json_is_broken(served: Served) -> None:
     """The form keeps what was typed. It can be saved as text, unless an index covers the key."""
     browser = served.browser()

@@ -47,6 +47,34 @@ def test_a_failed_build_names_its_records(run):
     assert run(*create, "-o", "plain").out.startswith(b"day\tbad/\tday:date\tREADY\t")
 
 
+def rest_json(node, method, path, body=None):
+    content = body and json.dumps(body).encode()
+    request = Request(f"http://{node.http}/v1/{path}", content, {"Content-Type": "application/json"}, method=method)
+    with urlopen(request, timeout=60) as response:
+        return json.load(response)
+
+
+def test_descending_fields_show_their_plain_values(run, shared_one):
+    for number in (1, 2):
+        run("set", f"down/{number}", json.dumps({"n": number}))
+    assert rest_json(shared_one, "PUT", "definitions/down", {"prefix": "down/", "fields": ["-n"]})["rules"] == 4
+    created = run("index", "create", "down", "--prefix", "down/", "--field", "-n", "--wait")
+    assert (created.code, "note" in created.err) == (0, False)
+    assert b'{"number":"2"}' in b"".join(run("find", "down", "2", "-o", "json").out.split())
+    matches = rest_json(shared_one, "GET", "index/down?prefix=")["matches"]
+    assert [each["index_value"] for each in matches] == [{"number": "2"}, {"number": "1"}]
+    run("index", "drop", "down", "--yes")
+
+
+def test_a_build_without_entries_is_reported(run, shared_one):
+    run("set", "typo/1", '{"city": "Oslo"}')
+    assert "got no entries" in run("index", "create", "typo", "--prefix", "typo/", "--field", "ctiy", "--wait").err
+    assert b"got no entries" in run("index", "list").out
+    listed = {each["name"]: each for each in rest_json(shared_one, "GET", "definitions")["indexes"]}
+    assert "got no entries" in listed["typo"]["warning"]
+    run("index", "drop", "typo", "--yes")
+
+
 def test_a_drop_needs_a_confirmation(run):
     """Without one the index stays. The records stay in any case."""
     run("set", "drop/1", '{"a": 1}')

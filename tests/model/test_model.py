@@ -12,7 +12,9 @@ from simulation.bugs.planted_bugs import ALL_BUGS
 from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
 
 # Drawn calls make these mistakes on purpose.
-pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:nothing is found in index")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore:numbers are stored as text", "ignore:nothing is found in index", "ignore:.*got no entries"
+)
 
 SEEDS = range(30)
 SEEDS_BY_TIER = [

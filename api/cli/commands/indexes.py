@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from ...errors import RingholdError
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
-from ..index_hints import note_unknown_fields, warnings_as_notes
+from ..index_hints import note_empty_build, note_unknown_fields, warnings_as_notes
 from ..options import ClientOptions, as_bytes
 from ..output import count_text
 from ..views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
@@ -72,6 +72,7 @@ def create_index(
         ended = wait_for_end(client, created) if wait and created.state not in ("READY", "FAILED") else created
     if ended is None or ended.state == "DROPPING":
         raise CommandFailed(f"index {name} was dropped during its build")
+    note_empty_build(ended)
     options.show(created_view(ended))
     if ended.state == "FAILED":
         raise CommandFailed(advice_after_failure(ended))
@@ -139,6 +140,7 @@ def rebuild_index(
         if fields:
             note_unknown_fields(client, begun.successor or begun)
         ended = wait_for_switch(client, begun) if wait else begun
+    note_empty_build(ended.successor or ended)
     options.show(rebuilt_view(ended))
     if ended.successor is not None and ended.successor.state == "FAILED":
         raise CommandFailed("correct or delete these records and repeat this command, or give it up with --cancel")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def definition_json(index: "DeclaredIndex") -> Json:
-    from ...client._core.declared_indexes import outdated_text
+    from ...client._core.declared_indexes import empty_build_text, outdated_text
 
     return {
         "name": index.name,
@@ -32,6 +32,7 @@ def definition_json(index: "DeclaredIndex") -> Json:
         ],
         "id": index.id,
         "outdated": outdated_text(index) or None,
+        "warning": empty_build_text(index) or None,
         "successor": index.successor and definition_json(index.successor),
     }
 
@@ -100,12 +101,13 @@ def cancelled_view(name: str) -> OutputView:
     )
 
 
-def outdated_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
-    from ...client._core.declared_indexes import outdated_text
+def warning_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
+    from ...client._core.declared_indexes import empty_build_text, outdated_text
 
     lines = [f"{each.name} {text}" for each in indexes if (text := outdated_text(each))]
     if lines:
         lines.append("`ringhold index rebuild NAME` brings an index to the latest rules.")
+    lines += filter(None, map(empty_build_text, indexes))
     return [styled(line, "yellow") for line in lines]
 
 
@@ -122,7 +124,7 @@ def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
                     fields += f" where {printable(each.filter.encode())}" if each.filter else ""
                     shown.add_row(*map(styled, (label, printable(each.prefix), abbreviated(fields), state_text(each))))
                     failures += failure_lines(each)
-        return stacked(shown, *failures, *outdated_lines(indexes))
+        return stacked(shown, *failures, *warning_lines(indexes))
 
     return OutputView(
         table=table,

@@ -50,6 +50,7 @@ from .._core.declared_indexes import (
     rebuild_request,
     rebuilt_index,
     running_successor,
+    warn_if_built_empty,
     warn_of_other_zones,
 )
 from .._core.earlier_nodes import needs_later_rules, require_later_rules
@@ -1067,7 +1068,8 @@ class AsyncClient:
         * `filter`: creates a partial index. Lookups and uniqueness then cover only the matching records.
         * `rules`: the version of the rules for deriving entries. The default is the existing index's version, or the
           latest version for a new index.
-        * `wait`: waits until existing records are indexed, and raises Conflict if some cannot be.
+        * `wait`: waits until existing records are indexed, and raises Conflict if some cannot be. Warns if a new index
+          covers existing records but gets no entries.
         * `timeout`: applies to each request. Waiting for the build has no time limit.
 
         Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
@@ -1090,6 +1092,8 @@ class AsyncClient:
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
         if rules is None:
             await warn_of_ignored_signs(self, index)
+            if wait and response.is_new:
+                warn_if_built_empty(index)
         return index
 
     async def rebuild_index(
@@ -1124,7 +1128,10 @@ class AsyncClient:
         pauses = iter(PAUSES_S)
         while running_successor(index, wanted.id):
             index = await index_after_pause(self._sender, name, pauses, timeout)
-        return rebuilt_index(wanted, index)
+        rebuilt = rebuilt_index(wanted, index)
+        if fields is not None:
+            warn_if_built_empty(rebuilt)
+        return rebuilt
 
     async def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
         """Cancels a running or failed rebuild and keeps the old index. Returns whether there was a rebuild."""

@@ -54,6 +54,8 @@ class DeclaredIndex:
     later ones of its name. Numbers and failures leave out the `silent_partitions`, which did not answer.
 
     `filter` is the canonical JSON text of the filter of a partial index.
+
+    `built_empty` means that the build found records that the index covers, but none had a value in the first field.
     """
 
     name: str
@@ -71,6 +73,7 @@ class DeclaredIndex:
     successor: "DeclaredIndex | None" = None
     silent_partitions: int = field(default=0, compare=False)
     filter: str | None = None
+    built_empty: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +119,7 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
         successor=declared_index_of(message.successor) if message.HasField("successor") else None,
         silent_partitions=message.silent_partitions,
         filter=definition.filter or None,
+        built_empty=message.built_empty,
     )
 
 
@@ -269,6 +273,23 @@ def outdated_text(index: DeclaredIndex) -> str:
         return ""
     reasons = why_outdated(definition_of(index))
     return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""
+
+
+def empty_build_text(index: DeclaredIndex) -> str:
+    """The warning for an index that is `built_empty`, and an empty string for any other."""
+    if not index.built_empty:
+        return ""
+    return (
+        f"index {index.name!r} got no entries when it was built: no record that it covers had a value in "
+        f"{abbreviated(index.fields[0])!r}. Check the field's spelling, and that the records are JSON objects"
+    )
+
+
+def warn_if_built_empty(index: DeclaredIndex) -> None:
+    if index.built_empty:
+        from .hints import warn_program  # a program without warnings starts faster
+
+        warn_program(empty_build_text(index))
 
 
 def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filter: str | None) -> str:

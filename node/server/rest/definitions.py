@@ -10,7 +10,7 @@ from msgspec import Meta, Raw, field
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
 from ....api._internal.filters.parsing import invalid_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
-from ....api.client._core.declared_indexes import declared_index_of, outdated_text
+from ....api.client._core.declared_indexes import declared_index_of, empty_build_text, outdated_text
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
 from . import models
@@ -75,7 +75,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
 
     The index has a `successor` while it is rebuilt, and after that has failed. The successor keeps its `id` when it
     replaces the index. `outdated` says how its answers can differ from those under the latest rules. `filter` is
-    the JSON text of the filter of a partial index.
+    the JSON text of the filter of a partial index. `warning` is set if the build found records but indexed none.
     """
 
     id: int
@@ -91,6 +91,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     records_failed: int
     failures: list[IndexFailureJson]
     outdated: str | None
+    warning: str | None
     successor: "DeclaredIndexJson | None"
 
 
@@ -122,6 +123,7 @@ def filter_in(sent: Raw) -> str:
 
 
 def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
+    declared = declared_index_of(index)
     return DeclaredIndexJson(
         id=index.id,
         name=index.definition.name,
@@ -142,7 +144,8 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
             )
             for each in index.failures
         ],
-        outdated=outdated_text(declared_index_of(index)) or None,
+        outdated=outdated_text(declared) or None,
+        warning=empty_build_text(declared) or None,
         successor=declared_index_json(index.successor) if index.HasField("successor") else None,
     )
 

@@ -48,7 +48,7 @@ class IndexFailure(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class DeclaredIndex(_message.Message):
-    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures", "id", "successor", "silent_partitions")
+    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures", "id", "successor", "silent_partitions", "built_empty")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_DONE_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,7 @@ class DeclaredIndex(_message.Message):
     ID_FIELD_NUMBER: _ClassVar[int]
     SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     SILENT_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    BUILT_EMPTY_FIELD_NUMBER: _ClassVar[int]
     definition: IndexDefinition
     state: IndexState
     records_done: int
@@ -67,7 +68,8 @@ class DeclaredIndex(_message.Message):
     id: int
     successor: DeclaredIndex
     silent_partitions: int
-    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., silent_partitions: _Optional[int] = ...) -> None: ...
+    built_empty: bool
+    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., silent_partitions: _Optional[int] = ..., built_empty: bool = ...) -> None: ...
 
 class CreateIndexRequest(_message.Message):
     __slots__ = ("definition", "partial_definition", "rules_max")
@@ -80,10 +82,12 @@ class CreateIndexRequest(_message.Message):
     def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., partial_definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., rules_max: _Optional[int] = ...) -> None: ...
 
 class CreateIndexResponse(_message.Message):
-    __slots__ = ("index",)
+    __slots__ = ("index", "is_new")
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    IS_NEW_FIELD_NUMBER: _ClassVar[int]
     index: DeclaredIndex
-    def __init__(self, index: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
+    is_new: bool
+    def __init__(self, index: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., is_new: bool = ...) -> None: ...
 
 class ListDefinitionsRequest(_message.Message):
     __slots__ = ("name", "reads_filters")

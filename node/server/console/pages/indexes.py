@@ -13,7 +13,7 @@ from .....api._internal.indexes.index_values import IndexValue, UntypedText
 from .....api._internal.indexes.selections import require_select
 from .....api.cli.errors import UsageError
 from .....api.cli.index_values import conditions_of, leading_values
-from .....api.client._core.declared_indexes import create_request, declared_index_of, outdated_text
+from .....api.client._core.declared_indexes import create_request, declared_index_of, empty_build_text, outdated_text
 from .....api.client._core.wire import query_request
 from .....api.errors import Reason, Unsupported
 from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -100,7 +100,12 @@ async def find(visit: Visit) -> RenderedPage:
 
 async def list_indexes(visit: Visit) -> RenderedPage:
     answer = await visit.run(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
-    return page("indexes", indexes=list(map(declared_index_of, answer.indexes)), outdated=outdated_text)
+    return page(
+        "indexes",
+        indexes=list(map(declared_index_of, answer.indexes)),
+        outdated=outdated_text,
+        empty_build=empty_build_text,
+    )
 
 
 async def create_index(visit: Visit) -> RenderedPage | web.Response:

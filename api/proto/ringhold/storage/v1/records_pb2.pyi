@@ -578,7 +578,7 @@ class GroupCatalogOutline(_message.Message):
     def __init__(self, catalog: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[_Union[GroupCatalogOutline.Index, _Mapping]]] = ...) -> None: ...
 
 class LocalIndex(_message.Message):
-    __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures")
+    __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures", "records_without_entries", "records_filtered_out")
     class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STATE_UNSPECIFIED: _ClassVar[LocalIndex.State]
@@ -611,6 +611,8 @@ class LocalIndex(_message.Message):
     RECORDS_TOTAL_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FAILED_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_WITHOUT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
     entry: CatalogEntry
     state: LocalIndex.State
     position: bytes
@@ -618,7 +620,9 @@ class LocalIndex(_message.Message):
     records_total: int
     records_failed: int
     failures: _containers.RepeatedCompositeFieldContainer[LocalIndex.Failure]
-    def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ...) -> None: ...
+    records_without_entries: int
+    records_filtered_out: int
+    def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ...) -> None: ...
 
 class IndexCommand(_message.Message):
     __slots__ = ("catalog", "step", "survey_step", "expected_version", "begins_survey", "begins_nesting_survey")
@@ -651,20 +655,24 @@ class SurveyStep(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., covers_nesting: bool = ..., nested_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class IndexStep(_message.Message):
-    __slots__ = ("stamp", "id", "start", "next", "examined", "records")
+    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out")
     STAMP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_WITHOUT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
     stamp: int
     id: int
     start: bytes
     next: bytes
     examined: int
     records: _containers.RepeatedCompositeFieldContainer[StepRecord]
-    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ...) -> None: ...
+    records_without_entries: int
+    records_filtered_out: int
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ...) -> None: ...
 
 class StepRecord(_message.Message):
     __slots__ = ("key", "version", "entries", "problem", "other_key")
