@@ -49,6 +49,23 @@ def copy_of(pair):
     return backup.BackupDestination(folder, KEY)
 
 
+@pytest.mark.exhaustive
+def test_descending_indexes_reach_a_standby_and_constrain_a_restore(pair):
+    pair.source.batch([Set(f"seat/{row}/x", json.dumps({"row": row})) for row in range(3)])
+    for name, fields in {"rows": ["-row"], "seats": ["row", "-place"]}.items():
+        pair.source.create_index(name, prefix="seat/", fields=fields, unique=True)
+    pair.copy()
+    assert [each.decoded_index_value for each in pair.target.find("rows")] == [2, 1, 0]
+    pair.source.rebuild_index("rows", fields=["row"], unique=False)
+    pair.copy()
+    assert [each.decoded_index_value for each in pair.target.find("rows")] == [0, 1, 2]
+
+    options = backup.RestoreOptions(prefix=b"seat/1/", to_prefix=b"seat/copy/")
+    with pytest.raises(backup.RestoreRefused, match="seats"):
+        backup.run_restore(pair.source, backup.plan_restore(pair.source, pair.destination, options))
+    assert pair.source.count(prefix="seat/") == 3
+
+
 def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
     """The files of a copy come late and out of order. A ticket ends with its freeze, also if no point shows that."""
     calls = pair.target.admin.backups

@@ -127,9 +127,9 @@ async def test_constraints_watches_aggregates_and_transactions_use_a_descending_
         assert (await client.aggregate({"total": {"$sum": "due"}}, filter=urgent, prefix="job/"))["total"] == 12
 
         async def add_job(txn):
-            before = await txn.query(urgent, prefix="job/{q}", order_by=NEXT[1:], limit=3)
+            before = [each async for each in txn.query(urgent, prefix="job/{q}", order_by=NEXT[1:], limit=3)]
             txn.set("job/{q}6", json.dumps({"state": "open", "priority": 2, "due": 6}))
-            after = await txn.query(urgent, prefix="job/{q}", order_by=NEXT[1:], limit=3)
+            after = [each async for each in txn.query(urgent, prefix="job/{q}", order_by=NEXT[1:], limit=3)]
             return [[json.loads(each.value)["due"] for each in found] for found in (before, after)]
 
         async with await client.watch(index=("next", ("open", 2))) as changes:
