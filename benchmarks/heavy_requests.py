@@ -14,7 +14,7 @@ from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overlo
 from ringhold.api._internal.documents.merge_patch import SUMS_MAX
 from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX, FIRST_ENTRIES_MAX
 from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_PER_KEY_MAX
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.client.operations import Operation
 from ringhold.api.limits import Limits
 from ringhold.node.statemachine.branches import NAMED_BYTES_MAX
@@ -25,6 +25,7 @@ LIMITS = Limits()
 PREFIX = "heavy/"
 TIMEOUT_S = 60.0
 PAUSE_S = 0.2
+LARGEST_TRANSACTION = "largest transaction"
 LAST_OPERATION = "transaction of Deletes"
 """The only one of `Caller.operations` that removes records."""
 
@@ -96,6 +97,7 @@ DAYS_IN_ZONES = [
 ]
 
 SHAPES: Mapping[str, Shape] = {
+    "small indexed records": Shape(records=1_000, value=lambda write: compact({"t": write}), declared=[["t"]]),
     "values of 1 MiB": Shape(records=16, value=many_members, declared=[["t"]]),
     "32 explicit entries": Shape(records=1_000, explicit=lambda write: {"i0": tags(write, 32)}),
     "explicit entries, keys of 4 KiB": Shape(
@@ -216,7 +218,11 @@ class Caller:
             "transaction of Touches": lambda: self.transact(lambda key: Touch(key, 3_600)),
             "transaction of Patches": lambda: self.transact(lambda key: Patch(key, {"p": 2})),
             "transaction of Sets": lambda: self.transact(self.new_set),
-            "the same over partitions": lambda: self.transact(self.new_set, home=f"home/{self.number}"),
+            "transaction over partitions": lambda: self.transact(self.new_set, home=f"home/{self.number}"),
+            LARGEST_TRANSACTION: lambda: self.transact(self.new_set, reads=TRANSACTION_READS_MAX),
+            f"{LARGEST_TRANSACTION}, prepared": lambda: self.transact(
+                self.new_set, home=f"home/{self.number}", reads=TRANSACTION_READS_MAX
+            ),
             LAST_OPERATION: lambda: self.transact(Delete),
         }
 
@@ -276,19 +282,26 @@ class Caller:
             self.results.update(each.reason if isinstance(each, RingholdError) else "OK" for each in results)
             left = [each for each, result in zip(left, results, strict=True) if isinstance(result, Overloaded)]
 
-    def transact(self, make: Callable[[str], Operation | CompareField], home: str = "") -> None:
-        """The largest transaction that is accepted: after a refusal, one with three quarters of the records."""
-        count = min(self.shape.records, MUTATIONS_PER_COMMAND_MAX - 1, NAMED_BYTES_MAX // len(self.shape.value(0)))
+    def transact(self, make: Callable[[str], Operation | CompareField], home: str = "", reads: int = 0) -> None:
+        """The largest transaction that is accepted: after a refusal, one with three quarters of the records.
+
+        With `home`, the first write goes to that key, so that the records are prepared and finished in two steps.
+        """
+        first = [Delete(home)] if home else []
+        count = min(
+            self.shape.records, TRANSACTION_WRITES_MAX - len(first), NAMED_BYTES_MAX // len(self.shape.value(0))
+        )
         if make == self.new_set:
             count = min(count, self.sets_per_request)
         while count:
             parts = [make(key) for key in self.keys[:count]]
-            transaction = self.client.transact().when(*([Compare(home, exists=False)] if home else []))
+            transaction = self.client.transact().when(*(Compare(key, exists=True) for key in self.keys[:reads]))
             transaction.when(*(each for each in parts if isinstance(each, CompareField)))
-            transaction.then(*(each for each in parts if not isinstance(each, CompareField)))
+            transaction.then(*first, *(each for each in parts if not isinstance(each, CompareField)))
             if self.count(transaction.commit, f"OK with {count}"):
                 return
             count = count * 3 // 4
+            reads = min(reads, self.shape.records) * 3 // 4
 
     def query(self) -> None:
         client, tag, where = self.client, self.tag, {"i0": Between()}

@@ -1,7 +1,8 @@
 """`python -m benchmarks.stalls`: for how long the heaviest legal requests hold the event loop of a node (P8, P12).
 
 Three nodes get each operation on each shape of records (heavy_requests.py), from one caller and from ten at once, each
-with records of its own. Fails if a callback takes more than 50 ms of CPU time, or if a leadership moves.
+with records of its own. Fails if a callback takes more than 50 ms of CPU time (100 ms during a transaction), or if a
+leadership moves.
 """
 
 import argparse
@@ -27,6 +28,8 @@ from .servers import Cluster, samples_of
 RESULTS = Path(__file__).with_name("results")
 TIMED_NODE = Path(__file__).with_name("timed_node.py")
 CALLBACK_MS_MAX = 50
+TRANSACTION_MS_MAX = 100
+"""A transaction is applied without a pause."""
 PARTITIONS = 16
 BUILD_S_MAX = 600.0
 SETTLE_S = 0.15
@@ -39,6 +42,7 @@ class Stall(NamedTuple):
     milliseconds: float
     callback: str
     leaderships: int
+    is_too_long: bool = False
 
 
 class TimedCluster(Cluster):
@@ -151,7 +155,9 @@ class ShapeRun:
         for caller in self._callers:
             results += caller.results
             caller.results.clear()
-        self.stalls.append(stall := self._cluster.take_stall())
+        stall = self._cluster.take_stall()
+        limit_ms = TRANSACTION_MS_MAX if "transaction" in name else CALLBACK_MS_MAX
+        self.stalls.append(stall._replace(is_too_long=stall.milliseconds > limit_ms))
         figures = f"{stall.milliseconds:4.0f} ms, {stall.leaderships} leaderships, in {took_s:4.1f} s"
         print(f"  {name:30} {figures}; {dict(results)}; {stall.callback}", flush=True)
 
@@ -164,7 +170,10 @@ def measure(cluster: TimedCluster, title: str, shape: Shape, callers: int, only:
         all_callers = [Caller(each, cluster.http[number % 3], shape, number) for number, each in enumerate(clients)]
         run = ShapeRun(cluster=cluster, callers=all_callers, title=title, only=only)
         run.run()
-    return max(run.stalls)._replace(leaderships=sum(each.leaderships for each in run.stalls))
+    return max(run.stalls)._replace(
+        leaderships=sum(each.leaderships for each in run.stalls),
+        is_too_long=any(each.is_too_long for each in run.stalls),
+    )
 
 
 def wait_for_leaders(cluster: TimedCluster) -> None:
@@ -200,7 +209,7 @@ def main(arguments: Sequence[str]) -> int:
         return 1
     for title, stall in stalls.items():
         print(f"{title}: longest callback {stall.milliseconds:.0f} ms, {stall.leaderships} leaderships moved")
-    return int(any(each.milliseconds > CALLBACK_MS_MAX or each.leaderships for each in stalls.values()))
+    return int(any(each.is_too_long or each.leaderships for each in stalls.values()))
 
 
 if __name__ == "__main__":

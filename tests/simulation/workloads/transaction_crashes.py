@@ -7,9 +7,11 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import count, islice
 from typing import Any, NamedTuple
 
-from ringhold import Delete, RingholdError
+from ringhold import Compare, Delete, RingholdError, Set
+from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest, TransactRequest
 from ringhold.node.gateway.transactions.claims import group_of_claim
@@ -27,15 +29,16 @@ from ..world.rpc import ClientNetwork
 from ..world.simulator import RunResult, Simulator
 from .transaction_scenario import TransactionCluster, run_with_ledger
 from .transaction_scripts import lists_in, sharing_batch
+from .transaction_workload import request_of
 
 SEED = 7
 LOCKED_S_MAX = 3.0
 """The other two nodes have a quorum of each partition, and the crashed one stays away until all keys are free."""
 
 CLIENT = "client"
-SHAPES = ("through the home", "through the participant", "through a third node", "sign-up", "batch")
+SHAPES = ("through the home", "through the participant", "through a third node", "sign-up", "batch", "largest")
 """The first three append to a list in each of two partitions. A sign-up takes a claim that names another record, and
-the commands of the batch share their claims."""
+the commands of the batch share their claims. The largest has all the reads and writes that a transaction may have."""
 
 
 class Crash(NamedTuple):
@@ -75,7 +78,7 @@ class CrashRun:
     steps: list[str] = field(default_factory=list)
     parties: dict[str, Machine] = field(default_factory=dict)
     longest_lock_s: float = 0.0
-    _request: "asyncio.Future[None] | None" = None
+    _request: "asyncio.Future[Any] | None" = None
     _attempt: bytes = b""
     _seen: set[tuple[str, bytes, str]] = field(default_factory=set)
 
@@ -83,7 +86,7 @@ class CrashRun:
         cluster = TransactionCluster(simulator, ledger)
         await cluster.start()
         leaders = {group: next(m for m in simulator.machines if m.node.groups.is_leader(group)) for group in GROUPS}
-        begin = {"sign-up": self._sign_up, "batch": self._batch}.get(self.shape, self._append)
+        begin = {"sign-up": self._sign_up, "batch": self._batch, "largest": self._largest}.get(self.shape, self._append)
         request, others = await begin(cluster, leaders)
         await cluster.wait_until_none_left("prepared_parts")
         with self._observing(simulator):
@@ -120,6 +123,26 @@ class CrashRun:
             await lister.append(keys[::-1])
 
         return lister.append(keys), read_and_write
+
+    async def _largest(self, cluster: TransactionCluster, leaders: dict[int, Machine]) -> tuple[Any, Any]:
+        """It spans one partition of each node. Afterwards all of its writes are visible, or none."""
+        self.parties = {machine.name: machine for machine in leaders.values()}
+        groups = {machine.name: group for group, machine in leaders.items()}.values()
+        candidates = (b"large/%d" % number for number in count())
+        keys = list(islice((key for key in candidates if group_of(key) in groups), TRANSACTION_READS_MAX))
+        client, written = cluster.lister, keys[:TRANSACTION_WRITES_MAX]
+        cluster.simulator.history.other_keys.update(keys)
+        request = request_of([Set(key, key) for key in written], [Compare(key, exists=False) for key in keys])
+
+        async def read_all() -> None:
+            records = await client._read_together(written)
+            versions = tuple(each.version for each in records.values() if each)
+            client.require(len(versions) in (0, len(written)), f"only {len(versions)} of the writes are visible")
+            if not self._request.cancelled():
+                result = self._request.result()
+                client.require(result.succeeded and result.results == versions, "the results are not what is stored")
+
+        return client._transact(request), read_all
 
     async def _sign_up(self, cluster: TransactionCluster, leaders: dict[int, Machine]) -> tuple[Any, Any]:
         """The earlier holder of the address is deleted, so its claim is void."""
