@@ -64,6 +64,7 @@ CLASSES = (
     "PlannedPages",
     "Query",
     "RateLimiter",
+    "Reader",
     "Results",
     "Run",
     "Sender",

@@ -255,13 +255,12 @@ def test_a_function_does_not_run_again_after_a_doubt(client: Client, monkeypatch
         commit(transaction, **options)
         raise in_doubt("no answer", b"id", 1, b"a")
 
-    client.set("large", bytes(500_000))
     monkeypatch.setattr(Transaction, "commit", answer_lost)
     with pytest.raises(InDoubt):
         client.transaction(lambda txn: (runs.append(1), txn.set("a", txn.get("a").value + b"0")))
     assert (runs, values(client, "a")) == ([1], [b"100"])
     with pytest.raises(TimedOut) as caught:
-        client.transaction(lambda txn: txn.get_many(["a", "large"]))
+        client.transaction(lambda txn: txn.get_many(["missing", "missing too"]))
     assert isinstance(caught.value, Unavailable)
 
 

@@ -14,7 +14,6 @@ from ..._internal.deprecated import add_methods
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
-    InvalidRequest,
     KeyNotFound,
     Reason,
     TransactionConflict,
@@ -25,7 +24,6 @@ from .._core.conflicts import transaction_pause_s
 from .._core.outside_calls import FunctionRun, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
-from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
 from ..operations import (
@@ -42,6 +40,7 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Key, Record
+from .read_validation import validate_reads
 from .sender import sender_of
 from .transaction_queries import AsyncTransactionQuery, ShardSelection
 from .unawaited_writes import check_writes_ended, note_awaited_writes
@@ -325,28 +324,13 @@ async def commit(client: "AsyncClient", reads: ReadSet, timeout: Duration | None
     for check in reads.before_commit:
         await check()
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
-    done = await client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
+    transaction = client.transact().when(*reads.comparisons(reads.read)).then(*reads.writes.values())
+    done = await transaction.commit(timeout=timeout)
     return None if done.succeeded else {}
 
 
 async def validate(client: "AsyncClient", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Returns None if all that was read is of one instant. Otherwise it returns the present records, or none."""
-    if reads.is_of_one_instant:
-        return None
-    try:
-        if not reads.can_be_fetched:
-            return (
-                None if (await client.transact().when(*reads.comparisons()).commit(timeout=timeout)).succeeded else {}
-            )
-        records = await client.get_many(reads.read, atomic=True, timeout=timeout)
-    except InDoubt as error:
-        raise without_doubt(error) from error
-    except InvalidRequest as error:
-        if error.reason != Reason.ANSWER_TOO_LARGE:  # then the records have grown
-            raise
-        return {}
-    present = dict(zip(reads.read, records, strict=True))
-    return None if reads.agrees_with(present) else present
+    return await validate_reads(client, reads, sender_of(client).core.routing.feature_level, timeout)
 
 
 add_methods(AsyncTransactionScope, put="set")

@@ -282,7 +282,7 @@ class Client:
         `get` for `consistency`.
 
         With `atomic=True`, the result is a consistent snapshot, which never contains part of a transaction. Such a read
-        is itself a transaction, and is limited to 96 keys and 2 MiB.
+        is itself a transaction, and is limited to 1,000 keys and 2 MiB.
         """
         whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
         if check_bool("atomic", atomic) and (distinct := list(dict.fromkeys(whole_keys))):

@@ -15,7 +15,6 @@ from ..._internal.deprecated import add_methods
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
-    InvalidRequest,
     KeyNotFound,
     Reason,
     TransactionConflict,
@@ -26,7 +25,6 @@ from .._core.conflicts import transaction_pause_s
 from .._core.outside_calls import FunctionRun, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
-from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
 from ..operations import (
@@ -43,6 +41,7 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Key, Record
+from .read_validation import validate_reads
 from .sender import sender_of
 from .transaction_queries import ShardSelection, TransactionQuery
 
@@ -323,26 +322,13 @@ def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Record
     for check in reads.before_commit:
         check()
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
-    done = client.transact().when(*reads.comparisons()).then(*reads.writes.values()).commit(timeout=timeout)
+    transaction = client.transact().when(*reads.comparisons(reads.read)).then(*reads.writes.values())
+    done = transaction.commit(timeout=timeout)
     return None if done.succeeded else {}
 
 
 def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Returns None if all that was read is of one instant. Otherwise it returns the present records, or none."""
-    if reads.is_of_one_instant:
-        return None
-    try:
-        if not reads.can_be_fetched:
-            return None if (client.transact().when(*reads.comparisons()).commit(timeout=timeout)).succeeded else {}
-        records = client.get_many(reads.read, atomic=True, timeout=timeout)
-    except InDoubt as error:
-        raise without_doubt(error) from error
-    except InvalidRequest as error:
-        if error.reason != Reason.ANSWER_TOO_LARGE:  # then the records have grown
-            raise
-        return {}
-    present = dict(zip(reads.read, records, strict=True))
-    return None if reads.agrees_with(present) else present
+    return validate_reads(client, reads, sender_of(client).core.routing.feature_level, timeout)
 
 
 add_methods(TransactionScope, put="set")

@@ -176,24 +176,46 @@ class ReadSet:
 
     @property
     def can_be_fetched(self) -> bool:
-        """Whether a transaction should fetch the records that were read, in place of comparing them."""
+        """Whether a consistent snapshot of the keys is small enough to fetch, and can serve the whole next run."""
         return not self._queries and sum(len(each.value) for each in self.read.values() if each) <= FETCHED_BYTES_MAX
 
-    def comparisons(self) -> list[Comparison]:
-        """They hold if no record that was read has changed, no key without a record has one, and no query differs."""
+    @property
+    def count(self) -> int:
+        """The number of reads and queries."""
+        return len(self.read) + len(self._queries)
+
+    @property
+    def has_queries(self) -> bool:
+        return bool(self._queries)
+
+    def split_for_validation(self) -> tuple[list[bytes], list[bytes]]:
+        """The keys to compare at a single moment, together with the queries, and the keys to read again afterwards.
+
+        A missing key may be created and deleted between two reads. A key in the queried shard is cheaper to compare.
+        """
+        tags = {each.hash_tag for each in self._queries.values()}
+        compared: list[bytes] = []
+        reread: list[bytes] = []
+        for key, record in self.read.items():
+            is_compared = record is None or any(is_in_shard(key, b"", tag) for tag in tags)
+            (compared if is_compared else reread).append(key)
+        return compared, reread
+
+    def comparisons(self, keys: Iterable[bytes]) -> list[Comparison]:
+        """They hold if these keys are as the run has read them, and no query has another result."""
         records: list[Comparison] = [
-            Compare(key, version=each.version) if each else Compare(key, exists=False)
-            for key, each in self.read.items()
+            Compare(key, version=each.version) if (each := self.read[key]) else Compare(key, exists=False)
+            for key in keys
         ]
         return records + [CompareRead(encode_read_token(each)) for each in self._queries.values()]
 
     def agrees_with(self, records: Records) -> bool:
-        """Whether `comparisons` hold for these records."""
-        return all(version_of(each) == version_of(records[key]) for key, each in self.read.items())
+        """Whether the run has read the same versions of these records."""
+        return all(version_of(each) == version_of(self.read[key]) for key, each in records.items())
 
     def _check_room(self, *, reads: int = 0, writes: int = 0) -> None:
         self.check_open()
-        check_operation_counts(reads=len(self.read) + len(self._queries) + reads, writes=len(self.writes) + writes)
+        check_operation_counts(reads=self.count + reads, writes=len(self.writes) + writes)
 
 
 def version_of(record: Record | None) -> int:

@@ -2,7 +2,14 @@
 
 from collections.abc import Mapping
 
-from ..workloads import booking_scripts, raft_scripts, rebalance_scripts, storage_scripts, transaction_scripts
+from ..workloads import (
+    booking_scripts,
+    raft_scripts,
+    read_only_scripts,
+    rebalance_scripts,
+    storage_scripts,
+    transaction_scripts,
+)
 from ..world.scripted import Script
 
 BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
@@ -73,6 +80,9 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "ranges_compared_without_parts": (booking_scripts.room_is_queried_before_the_finish, "cycle with real time"),
     "prepared_entries_ignored": (booking_scripts.index_is_queried_before_the_finish, "cycle with real time"),
     "current_entries_ignored": (booking_scripts.booking_is_cancelled_before_the_finish, "a cancelled booking"),
+    "records_not_read_again": (read_only_scripts.reader_straddles_an_unfinished_transaction, "cycle"),
+    "missing_keys_only_read_again": (read_only_scripts.token_moves_ahead_of_each_read, "both boxes empty"),
+    "missing_key_validated_last": (read_only_scripts.token_returns_before_the_last_read, "both boxes empty"),
 }
 """The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 

@@ -307,7 +307,31 @@ def current_entries_ignored() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def records_not_read_again() -> Iterator[None]:
+    """A read-only transaction validates only its missing keys."""
+    with patched(seams.READ_SET_SPLIT_FOR_VALIDATION, lambda split: lambda reads: (split(reads)[0], [])):
+        yield
+
+
+@contextmanager
+def missing_keys_only_read_again() -> Iterator[None]:
+    """A key that is missing in two reads is taken to have been missing in between."""
+    with patched(seams.READ_SET_SPLIT_FOR_VALIDATION, lambda _: lambda reads: ([], list(reads.read))):
+        yield
+
+
+@contextmanager
+def missing_key_validated_last() -> Iterator[None]:
+    """The records are validated before the missing key."""
+    with patched(seams.READ_SET_SPLIT_FOR_VALIDATION, lambda split: lambda reads: split(reads)[::-1]):
+        yield
+
+
 TRANSACTION_BUGS = (
+    records_not_read_again,
+    missing_keys_only_read_again,
+    missing_key_validated_last,
     prepared_entries_ignored,
     current_entries_ignored,
     ranges_not_compared,

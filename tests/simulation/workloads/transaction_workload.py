@@ -5,15 +5,18 @@ transaction.
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
+from ringhold.api.client._async.read_validation import validate_reads
+from ringhold.api.client._async.transact import AsyncTransaction
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.read_sets import ReadSet, Records
 from ringhold.api.client._core.wire import query_request, resolve_request, transaction_result_of
 from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.client.results import Record, RequestOutcome, TransactionResult
@@ -76,6 +79,36 @@ class TransactionClient(SteppingClient):
     async def _read_together(self, keys: Sequence[bytes]) -> dict[bytes, Any]:
         """The record or None of each key, at one instant."""
         return dict(zip(keys, (await self._transact(request_of([*map(Get, keys)]))).results, strict=True))
+
+
+class FunctionReader:
+    """One run of a read-only transaction function, with the real validation over a simulated client."""
+
+    def __init__(self, client: TransactionClient) -> None:
+        self.reads = ReadSet({})
+        self.invoked = client._now
+        self._client = client
+
+    async def read(self, key: bytes) -> None:
+        self.reads.add(key, await self.get(key))
+
+    async def validate(self) -> Records | None:
+        client = self._client
+        return await validate_reads(self, self.reads, client._core.routing.feature_level, client._settings.timeout_s)
+
+    async def get(self, key: bytes) -> Record | None:
+        client = self._client
+        with suppress(KeyNotFound):
+            return await client._call(client._core.get(key, client._settings.timeout_s), Reason.KEY_NOT_FOUND)
+        return None
+
+    async def get_many(self, keys: Iterable[bytes], *, atomic: bool = False, **_: Any) -> list[Record | None]:
+        if atomic:
+            return list((await self._client._read_together(list(keys))).values())
+        return [await self.get(key) for key in keys]
+
+    def transact(self) -> AsyncTransaction:
+        return AsyncTransaction(self._client._core, self._client._call)
 
 
 @dataclass
@@ -144,6 +177,11 @@ class ListClient(TransactionClient):
             await self.append_alone(some[0])
         elif chance < 0.70:
             await self.append_alone(some[0], (await self.get(some[0]),))
+        elif chance < 0.78:
+            reader = FunctionReader(self)
+            for key in some:
+                await reader.read(key)
+            await self.commit_reads(reader)
         elif chance < 0.88 or not self._sent:
             for key in some:
                 await self.get(key)
@@ -161,6 +199,12 @@ class ListClient(TransactionClient):
         invoked, records = self._now, await self._read_together(keys)
         self._lists.add_reads(records, invoked, self._now)
         return records
+
+    async def commit_reads(self, reader: FunctionReader) -> None:
+        """After a conflict, the function would read the snapshot."""
+        snapshot = await reader.validate()
+        self._trace.count("reads validated" if snapshot is None else "reads outdated")
+        self._lists.add_reads(reader.reads.read if snapshot is None else snapshot, reader.invoked, self._now)
 
     async def append_alone(self, key: bytes, read: tuple[Record | None] | None = None) -> None:
         """Without a transaction: by a patch, or by a Set of a record that was read."""

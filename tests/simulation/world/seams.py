@@ -14,6 +14,7 @@ from typing import Any
 from ringhold.api._internal.wire import merge, page_token
 from ringhold.api._internal.wire.merge import merge_page
 from ringhold.api.client._core import page_calls, watch_stream
+from ringhold.api.client._core.read_sets import ReadSet
 from ringhold.api.client._core.routing import Routing
 from ringhold.node.backups import pages
 from ringhold.node.backups.leader import BackupLeader
@@ -196,6 +197,7 @@ LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
+READ_SET_SPLIT_FOR_VALIDATION = method(ReadSet.split_for_validation)
 RANGE_CHECKS_HOLD = method(RangeChecks.hold)
 RANGE_CHECKS_UNFINISHED_WRITERS = method(RangeChecks._unfinished_writers)
 RANGE_CHECKS_MAY_ENTER = method(RangeChecks._may_enter)

@@ -1,0 +1,68 @@
+# Written by `make client` from _async/read_validation.py: change that module instead.
+"""Checks that a transaction function without writes has read a consistent snapshot, usually without a log entry.
+
+See "Read-only transactions" in docs/internals/transactions.md.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
+from ..._internal.arguments import Duration
+from ..._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX
+from ...errors import InDoubt, InvalidRequest, Reason
+from .._core.read_sets import ReadSet, Records
+from .._core.retry_state import without_doubt
+from ..results import Record
+from .transact import Transaction
+
+
+class Reader(Protocol):
+    """The methods of the client that validation uses."""
+
+    def get_many(
+        self, keys: Iterable[bytes], *, atomic: bool = False, timeout: Duration | None = None
+    ) -> list[Record | None]: ...
+
+    def transact(self) -> Transaction: ...
+
+
+def validate_reads(client: Reader, reads: ReadSet, feature_level: int, timeout: Duration | None) -> Records | None:
+    """Returns None if the reads are consistent. Otherwise returns a snapshot for the next run, which may be empty."""
+    if reads.is_of_one_instant:
+        return None
+    compared, reread = reads.split_for_validation()
+    if feature_level < LARGE_TRANSACTIONS_LEVEL and reads.count > SMALL_TRANSACTION_OPERATIONS_MAX:
+        compared, reread = list(reads.read), []  # so that the cluster always refuses it, and not only after a conflict
+    try:
+        # The order matters: the moment of the comparison must lie between the two reads of every other record.
+        have_held = hold_together(client, reads, compared, timeout)
+        if have_held and are_unchanged(client, reads, reread, timeout):
+            return None
+        if not reads.can_be_fetched:
+            return {}
+        records = client.get_many(reads.read, atomic=True, timeout=timeout)
+    except InDoubt as error:
+        raise without_doubt(error) from error
+    except InvalidRequest as error:
+        if error.reason != Reason.ANSWER_TOO_LARGE:  # then the records have grown
+            raise
+        return {}
+    snapshot = dict(zip(reads.read, records, strict=True))
+    return None if reads.agrees_with(snapshot) else snapshot
+
+
+def hold_together(client: Reader, reads: ReadSet, keys: Sequence[bytes], timeout: Duration | None) -> bool:
+    """Whether these keys and all queries have, at a single moment, the results that the function has seen."""
+    if len(keys) <= 1 and not reads.has_queries:
+        return are_unchanged(client, reads, keys, timeout)
+    done = client.transact().when(*reads.comparisons(keys)).commit(timeout=timeout)
+    return done.succeeded
+
+
+def are_unchanged(client: Reader, reads: ReadSet, keys: Sequence[bytes], timeout: Duration | None) -> bool:
+    """Reads the keys again, each at a moment of its own."""
+    if not keys:
+        return True
+    records = client.get_many(keys, timeout=timeout)
+    return reads.agrees_with(dict(zip(keys, records, strict=True)))
