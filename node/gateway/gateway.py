@@ -134,7 +134,7 @@ class Gateway:
         groups, limits, clock, rng = host.groups, host.limits, host.clock, host.rng
         self._topology, self._limits, self._rng = host.topology, limits, rng
         self.local_queries = LocalQueries(
-            groups=groups, replica_set=host.replica_set, timeout_factor=host.timeout_factor
+            groups=groups, replica_set=host.replica_set, supervisor=host.supervisor, timeout_factor=host.timeout_factor
         )
         history = LocalHistory(
             groups=groups,

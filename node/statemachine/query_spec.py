@@ -157,6 +157,18 @@ class CountProgress(NamedTuple):
     prefix: bytes
 
 
+class SortIndex(Struct, frozen=True):
+    """The source of a sort is a whole index whose first `shared_fields` give the order (leader/indexed_sorts.py).
+
+    The index lacks the records without a first value, which a scan of `key_prefix` finds.
+    """
+
+    key_prefix: bytes
+    fields: int
+    shared_fields: int
+    descending: frozenset[int]
+
+
 class Sorting(Struct, frozen=True):
     """The matches get pairs of these fields, and come in their order (gateway/leader/sorting.py).
 
@@ -169,6 +181,13 @@ class Sorting(Struct, frozen=True):
     descending: bool
     examined_max: int
     bounds: Bounds = Bounds(b"", b"")
+    index: SortIndex | None = None
+    id: bytes = b""
+    """The same for all attempts of one call, and for no other call (leader/running_sorts.py)."""
+
+    @property
+    def is_given_by_index(self) -> bool:
+        return self.index is not None and self.index.shared_fields == len(self.fields)
 
 
 class Output(Struct, frozen=True):

@@ -13,7 +13,10 @@ from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS
 
 # Drawn calls make these mistakes on purpose.
 pytestmark = pytest.mark.filterwarnings(
-    "ignore:numbers are stored as text", "ignore:nothing is found in index", "ignore:.*got no entries"
+    "ignore:numbers are stored as text",
+    "ignore:nothing is found in index",
+    "ignore:.*got no entries",
+    "ignore:no matching record has the sort field",
 )
 
 SEEDS = range(30)

@@ -131,6 +131,7 @@ async def test_a_gateway_learns_the_index_by_which_a_token_sorts(monkeypatch):
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.filterwarnings("ignore:this query is sorted in memory")
 @virtual_time
 async def test_the_limit_is_the_same_for_any_number_of_nodes_and_names_the_index(nodes):
     async with client_of(nodes, sort_examined_max=10) as client:
@@ -147,6 +148,7 @@ async def test_the_limit_is_the_same_for_any_number_of_nodes_and_names_the_index
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.filterwarnings("ignore:this query is sorted in memory")
 @virtual_time
 async def test_the_limit_of_work_is_the_same_for_any_number_of_nodes(nodes, monkeypatch):
     """Else the loss of a node would fail a query."""
@@ -317,6 +319,7 @@ async def test_times_with_and_without_a_zone_are_warned_of():
             assert await keys_of(client.collection(Item, prefix="item/").query(order_by="at")) == [b"1", b"2"]
 
 
+@pytest.mark.filterwarnings("ignore:this query is sorted in memory")
 @virtual_time
 async def test_newest_first_with_a_default_factory():
     async with client_of(sort_examined_max=3) as client:

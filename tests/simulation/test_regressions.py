@@ -35,6 +35,7 @@ from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
 from ringhold.node.replication.pending import AnchorOutOfRange, Applied
 from ringhold.node.replication.raft_storage import load_replica
 from ringhold.node.replication.replication import NodeProcess, Replication
+from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.operations import Command
 from ringhold.node.statemachine.query_spec import (
@@ -244,8 +245,9 @@ def test_a_node_without_replicas_refuses_a_stale_query() -> None:
             source=Source(index="city", bounds=keyspace.range_bounds(None, None)),
             limits=PageLimits(matches_max=1, bytes_max=1_000),
         )
-        return (
-            await LocalQueries(groups=replication.groups, replica_set=replication.replica_set).query_stale([1, 2], spec)
-        ).refused
+        queries = LocalQueries(
+            groups=replication.groups, replica_set=replication.replica_set, supervisor=Supervisor(ignore)
+        )
+        return (await queries.query_stale([1, 2], spec)).refused
 
     assert simulate(scenario()) == [1, 2]

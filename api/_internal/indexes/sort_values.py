@@ -71,16 +71,18 @@ class SortValues:
         return (yield from PathWalk(self._paths, is_masked=False).rows(members))
 
     def _encoded(self, row: Row) -> bytes:
-        """No encoded field is the beginning of another, so inverting its bytes reverses its order."""
         for place, field in enumerate(row):
             if field is not None and len(field) > VALUE_BYTES_MAX:
                 raise self._paths.refusal([place], f"the value has more than {VALUE_BYTES_MAX} bytes")
-        if not self._inverted:
-            return join_fields(row)
-        parts = [join_fields([field])[len(COMPOUND) :] for field in row]
-        for place in self._inverted:
-            parts[place] = parts[place].translate(INVERTED_BYTES)
-        return COMPOUND + b"".join(parts)
+        return sort_value_of(row, self._inverted)
+
+
+def sort_value_of(fields: Sequence[bytes | None], inverted: frozenset[int]) -> bytes:
+    """No encoded field is the beginning of another, so inverting its bytes reverses its order."""
+    if not inverted:
+        return join_fields(fields)
+    parts = [join_fields([field])[len(COMPOUND) :] for field in fields]
+    return COMPOUND + b"".join([it.translate(INVERTED_BYTES) if at in inverted else it for at, it in enumerate(parts)])
 
 
 @lru_cache(maxsize=ORDERS_CACHED_MAX)

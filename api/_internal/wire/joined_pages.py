@@ -61,7 +61,9 @@ def member_of(request: Any, scope: Hashable) -> Member | None:
         if (found := _equality(request.criteria.filter)) is None:
             return None
         field, text, number = found.groups()
+        sort_id, request.sort_id = request.sort_id, b""
         shape = scope, _without(request, request.criteria, "filter"), field, text is None
+        request.sort_id = sort_id
         return Member(request=request, shape=shape, value=int(number) if text is None else text, field=field)
     if not isinstance(request, kv_pb2.GetByIndexRequest):
         return None
@@ -93,6 +95,8 @@ def joined_request(members: Sequence[Member], items_max: int) -> Any:
     first, values = members[0], dict.fromkeys([each.value for each in members])
     request = type(first.request)()
     request.CopyFrom(first.request)
+    if isinstance(request, queries_pb2.QueryRequest):
+        request.ClearField("sort_id")  # a sort from the first member's earlier attempt is too old for the others
     request.limit = min(items_max, FEW_MATCHES * (len(values) + 1))
     if first.field:
         listed = ",".join(map(_operand, values))

@@ -41,6 +41,10 @@ class NodeMatches(NamedTuple):
     is_narrowed: bool = False
     """The leader has cut the ranges of the query, because it knows that their field has no arrays."""
     sort_work: int = 0
+    sort_ties: int = 0
+    """The most records that a sort had to compare because its index did not order them."""
+    absent_sort_fields: int = 0
+    """A bit for each field of a sort that none of its records has."""
 
 
 class Page(NamedTuple):

@@ -22,6 +22,9 @@ Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_le
 OFFSET_MAX = 10_000
 """The matches before an offset are read each time. Page tokens go further, at no cost."""
 
+SORTED_PAGE_ITEMS_MAX = 10_000
+"""Each page repeats an in-memory sort, so an iterator that reads on gets this many records at once."""
+
 POSITION_BYTES_MAX = 1024 * 1024
 """Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
 

@@ -72,7 +72,7 @@ def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOp
 
     check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
     request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         options.show(guarded_view(*records_and_token(sender_of(client), request, shown.limit)))
 
 

@@ -336,6 +336,7 @@ class AsyncPlannedPages:
         def advised(page: Any, *merged: Any) -> Any:
             if page.explanation.sorted_by and page.explanation.advice:
                 page.explanation.advice = selection.in_own_terms(page.explanation.advice)
+            page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
             return accept(page, *merged)
 
         async def with_filter(text: str) -> Any:
@@ -344,7 +345,7 @@ class AsyncPlannedPages:
             if sent.order_by:
                 sent.sort_fields[:] = selection.order.sort_fields
             try:
-                page = await self._in_order(send, sent, advised if sent.explain else accept)
+                page = await self._in_order(send, sent, advised if sent.order_by else accept)
             except Conflict as error:
                 if error.reason != Reason.RECORD_NOT_SORTABLE:
                     raise

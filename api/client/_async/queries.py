@@ -248,4 +248,5 @@ async def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:
     if pages.next_request() is None:
         return None
     items: list[Any] = await send(pages.request, pages.accept)
+    pages.issue_warnings()
     return items

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
+from .._core.hints import warn_after_write
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
 from .paging import delete_pages
@@ -78,7 +79,9 @@ class AsyncStoredActions:
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
         await explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
-        record = await self._sender.run(call)
+        record, warnings = await self._sender.run(call)
+        for message in warnings:
+            warn_after_write(message)
         if record is None or self._decoded is None:
             return record
         try:

@@ -823,11 +823,17 @@ class Collection(Generic[Model, Key, KeyInShard]):
         """
         check_options(options, PlannedOptions.__optional_keys__)
         check_on_mismatch(on_mismatch)
-        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
+        may_scan = options.get("allow_scan", False)
+        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by, may_scan=may_scan)
         query = partial(self._stored_query, **options)
         wanted = selection.filter
         criteria = selection.criteria()
-        results = tested(wanted, lambda: query(**criteria), lambda: query(**selection.earlier_criteria()))
+        results = tested(
+            wanted,
+            lambda: query(**criteria),
+            lambda: query(**selection.criteria_with_scan()),
+            lambda: query(**selection.earlier_criteria()),
+        )
 
         def in_order(record: Record) -> Record[Model, Key] | None:
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
@@ -947,7 +953,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         from .aggregates import aggregate_in_client, fetch_aggregate
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
-        selection = PlannedSelection(keys=self._keys, given=filter)
+        selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)
         options = {"allow_scan": allow_scan, "timeout": timeout}
         query = self._unordered(selection, options)
 
@@ -1061,7 +1067,9 @@ class Collection(Generic[Model, Key, KeyInShard]):
         write. A record that does not fit the model afterwards refuses the patch with ModelMismatch.
         """
         check_options(options, ResumableOptions.__optional_keys__)
-        selection = PlannedSelection(keys=self._keys, given=check_filter(filter))
+        selection = PlannedSelection(
+            keys=self._keys, given=check_filter(filter), may_scan=options.get("allow_scan", False)
+        )
         wanted = selection.filter
         wanted.check_for_changes()
         given = cast("PatchMatchesOptions", options)

@@ -333,6 +333,7 @@ class PlannedPages:
         def advised(page: Any, *merged: Any) -> Any:
             if page.explanation.sorted_by and page.explanation.advice:
                 page.explanation.advice = selection.in_own_terms(page.explanation.advice)
+            page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
             return accept(page, *merged)
 
         def with_filter(text: str) -> Any:
@@ -341,7 +342,7 @@ class PlannedPages:
             if sent.order_by:
                 sent.sort_fields[:] = selection.order.sort_fields
             try:
-                page = self._in_order(send, sent, advised if sent.explain else accept)
+                page = self._in_order(send, sent, advised if sent.order_by else accept)
             except Conflict as error:
                 if error.reason != Reason.RECORD_NOT_SORTABLE:
                     raise

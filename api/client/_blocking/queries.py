@@ -249,4 +249,5 @@ def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:
     if pages.next_request() is None:
         return None
     items: list[Any] = send(pages.request, pages.accept)
+    pages.issue_warnings()
     return items

@@ -12,6 +12,7 @@ from ..._internal.documents.json_forms import token_text
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from .._core.hints import warn_program
 from .._core.outside_calls import running
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
@@ -131,6 +132,8 @@ class TransactionQuery(Iterator[Item]):
             page: QueryResponse = (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
+        for message in page.warnings:
+            warn_program(message)
         return page
 
     def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:
@@ -142,6 +145,8 @@ def records_and_token(sender: Sender, query: QueryRequest, limit: int | None) ->
     request = copy(query)
     request.limit = limit_to_send(limit)
     page = sender.run(sender.core.guarded_query(request, None))
+    for message in page.warnings:
+        warn_program(message)
     return [found_record(each, False, None) for each in page.records], token_text(page.read_token)
 
 

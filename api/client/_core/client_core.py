@@ -165,7 +165,7 @@ class ClientCore:
         request_id: bytes | None,
         anchor: int | None,
         timeout: Duration | None,
-    ) -> Call[Record | None]:
+    ) -> Call[tuple[Record | None, list[str]]]:
         """All calls for the same records go to one gateway, where they wait for each other."""
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
         key = home_key_of(request.criteria)

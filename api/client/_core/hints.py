@@ -144,3 +144,11 @@ def warn_program(message: str) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(message, UserWarning, stacklevel=level)
+
+
+def warn_after_write(message: str) -> None:
+    """Only shows the warning if a filter makes it an error, which would hide the result of the write."""
+    try:
+        warn_program(message)
+    except UserWarning as warning:
+        warnings.showwarning(warning, UserWarning, PACKAGE, 0)

@@ -51,6 +51,8 @@ PAUSE_S = 5.0
 REFUSALS_MAX = 3
 """After so many refusals of a share a gateway is asked: a node that takes no more from clients may serve its peers."""
 
+SORT_ID_BYTES = 16
+
 MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
 
@@ -60,6 +62,8 @@ def page_call(
 ) -> Call[Result]:
     """The call that fetches a page from as few nodes as it needs."""
     request.stored_format = STORED_FORMAT
+    if isinstance(request, QueryRequest) and request.order_by:
+        request.sort_id = context.rng.randbytes(SORT_ID_BYTES)
     if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         return SegmentCall(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)

@@ -9,7 +9,7 @@ from xxhash import xxh32_digest
 from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, check_str, to_bytes, wrong_type
 from ..._internal.filters.parsing import filter_text, parse_filter
-from ..._internal.wire.positions import OFFSET_MAX, is_descending
+from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -17,6 +17,7 @@ from ..operations import Filter, OrderBy
 from ..results import QueryExplanation
 from . import wire
 from .earlier_patterns import remove_dialects
+from .hints import warn_program
 from .pages import Pages, encode_token
 
 OFFSET_MARK = b"\x00offset"
@@ -82,6 +83,15 @@ class QueryPages(Pages):
         super().__init__(query=query, **options)
         self.explanation: QueryExplanation | None = None
         """Of all pages so far, if the request has `explain`."""
+        self._warnings: dict[str, bool] = {}
+        """Those of the nodes, and whether each was issued."""
+
+    def issue_warnings(self) -> None:
+        """Issues each warning of the nodes once. An explanation has its advice instead."""
+        for message, was_issued in self._warnings.items():
+            if not was_issued and not self.request.explain:
+                self._warnings[message] = True
+                warn_program(message)
 
     @property
     def limit(self) -> int | None:
@@ -118,7 +128,16 @@ class QueryPages(Pages):
         elif self._asks_for_one:
             request.limit = 1
         self._asks_for_one = False
+        request.sorted_limit = self._sorted_limit()
         return request
+
+    def _sorted_limit(self) -> int:
+        """Each page repeats an in-memory sort, so a caller that reads past the first gets the rest in large pages."""
+        if self._is_first_response or not self.request.order_by:
+            return 0
+        if self._left is None or self._has_dropped:
+            return SORTED_PAGE_ITEMS_MAX
+        return min(SORTED_PAGE_ITEMS_MAX, self._left + self._skip)
 
     def token_after_page(self) -> str | None:
         """While the client skips, no position stands for what is left of the offset, so the query begins again."""
@@ -157,6 +176,8 @@ class QueryPages(Pages):
         items = super()._items_in(page, merged)
         self.is_one_read &= self._is_first_response and not page.inexact
         self._is_first_response = False
+        for message in page.warnings:
+            self._warnings.setdefault(message, False)
         # The token of the first page lacks the index. A position in it would be read in another one, if that is new.
         self._query.page_token = self._query.page_token or page.first_page_token
         self._first_page_token = page.first_page_token

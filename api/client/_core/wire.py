@@ -130,9 +130,10 @@ def patched_record(response: kv_pb2.PatchResponse) -> Record:
     return found_record(response.record, False, 0)
 
 
-def first_record(response: Any) -> Record | None:
-    """That of a PatchFirstResponse."""
-    return found_record(response.record, False, 0) if response.HasField("record") else None
+def first_record(response: Any) -> tuple[Record | None, list[str]]:
+    """The record and the warnings of a PatchFirstResponse."""
+    record = found_record(response.record, False, 0) if response.HasField("record") else None
+    return record, response.warnings[:]
 
 
 def resolve_request(

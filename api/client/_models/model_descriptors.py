@@ -497,6 +497,12 @@ class FieldDescriptor:
         """Operators that each record which the model writes meets, with a value that an index has. Or None."""
         if not all(it.is_single and (it.has_value or (it.is_computed and not it.is_optional)) for it in self.steps):
             return None
+        return self.values_but_none()
+
+    def values_but_none(self) -> Written | None:
+        """Like `all_values`, for the records in which the field is not None."""
+        if not all(it.is_single for it in self.steps):
+            return None
         kinds = {int} if self.has_timestamps else self.classes
         if all(issubclass(each, str | date | UUID) for each in kinds):
             return {"$gte": ""}

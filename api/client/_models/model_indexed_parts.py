@@ -100,3 +100,13 @@ def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
             yield name
         for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
             yield from (f"{name}.{each}" for each in narrowed_paths(inner.get("$elemMatch", {})))
+
+
+def paths_without_none(given: Mapping[str, Any]) -> Iterator[str]:
+    """The fields for which a filter requires `$ne: None`."""
+    for name, condition in given.items():
+        if name == "$and":
+            for part in condition:
+                yield from paths_without_none(part)
+        elif operators_of(condition).get("$ne", True) is None:
+            yield name

@@ -146,6 +146,14 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
     return Translation(model).of_steps((), field.steps, operators)
 
 
+def condition_for_not_none(model: type, path: str) -> Written:
+    """What lets an index serve `$ne: None`. The nodes must allow for [] and NaN, which the field's type rules out."""
+    field = descriptor_of(model, path)
+    if field.is_untyped or field.usual_values is None or not (operators := field.values_but_none()):
+        return {}
+    return Translation(model).of_steps((), field.steps, {"$ne": None, **operators})
+
+
 @lru_cache(PATHS_CACHED_MAX)
 def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
     """How a sort reads the field: as an index of the model would, with defaults, earlier names and numbers as text."""

@@ -36,7 +36,7 @@ from .model_conditions import (
 )
 from .model_descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
-from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of
+from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
@@ -48,7 +48,7 @@ from .model_operands import (
     warn_of_forms,
     warn_of_stored_form,
 )
-from .model_orders import ModelOrder
+from .model_orders import ModelOrder, condition_for_not_none
 from .model_partial_indexes import IndexScope, PartialFilters, possible_texts, stored_conditions, with_filters
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
@@ -222,6 +222,13 @@ class ModelFilter:
         """`sent` for the records that also match one of these. None if that is beyond the limits."""
         written = all_of([self.written, {"$or": list(filters)}])
         return text_of(written) if self._is_within_limits(written) else None
+
+    def narrow(self, condition: Written) -> None:
+        """Adds a stored condition that the filter implies for each record that the model wrote, if there is room."""
+        written = all_of([self.written, condition])
+        if condition and self._is_within_limits(written):
+            self.written = written
+            self.sent = text_of(written)
 
     def require(self, test: Test) -> None:
         """Adds a test of the objects that the nodes know nothing of."""
@@ -398,7 +405,7 @@ class PlannedSelection:
     """The `filter`, the `order` and the `prefix` of a call whose index the cluster chooses.
 
     With one value for the shard key, the prefix is that of its shard. `undeclared` are the indexes that the cluster has
-    on the records beside those of the model.
+    on the records beside those of the model. Unless the call `may_scan`, an index also serves `$ne: None`.
     """
 
     def __init__(
@@ -408,7 +415,9 @@ class PlannedSelection:
         given: Filter | None,
         order_by: OrderBy | None = None,
         undeclared: Sequence[DeclaredIndex] = (),
+        may_scan: bool = True,
     ) -> None:
+        self._may_scan = may_scan
         self._keys = keys
         self._order_by = order_by
         self._model = model = keys.model
@@ -432,11 +441,25 @@ class PlannedSelection:
         never_none = frozenset(each for each in self.order.paths[:1] if descriptor_of(model, each).all_values())
         scope = IndexScope(filters, indexes, never_none)
         self.filter = ModelFilter(model=model, given=written, scope=scope, further=further)
+        if not (may_scan or further) and self.prefix == keys.indexed_prefix:
+            self._narrow_by_not_none(indexes)
+
+    def _narrow_by_not_none(self, indexes: Sequence[IndexedPaths]) -> None:
+        """It reads a whole index, so it is only for a filter that no other index serves."""
+        paths = set(paths_without_none(self._given))
+        if not paths or {each.fields[0] for each in indexes}.intersection(narrowed_paths(self._given)):
+            return
+        usable = [each.fields[0] for each in _indexed_paths(self._model, (), paths) if not each.filters]
+        if usable:
+            path = next((each for each in self.order.paths[:1] if each in usable), usable[0])
+            self.filter.narrow(condition_for_not_none(self._model, path))
 
     def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
         if not undeclared:
             return self
-        return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared)
+        return PlannedSelection(
+            keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared, may_scan=self._may_scan
+        )
 
     def as_in_0_3(self) -> list["PlannedSelection"]:
         """The last resort, if there is one: a program of that version has only the indexes that served it there."""
@@ -460,6 +483,10 @@ class PlannedSelection:
     def with_order(self, text: str) -> str:
         """A stored filter with the condition by which the index of the order serves."""
         return text_of(all_of([dict(decoded_filter(text)), self.order.condition])) if self.order.condition else text
+
+    def criteria_with_scan(self) -> dict[str, Any]:
+        """For a page token from a call with `allow_scan`, or from version 0.4.0."""
+        return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by).criteria()
 
     def earlier_criteria(self) -> dict[str, Any]:
         """Those of version 0.3.0, to which its page tokens belong."""

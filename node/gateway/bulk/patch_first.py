@@ -65,6 +65,8 @@ class FirstCall(NamedTuple):
     topology: Topology
     deadline: float
     user: Permissions | None
+    warnings: list[str]
+    """Those of the last query that the call has made itself."""
 
     @property
     def checksum(self) -> bytes:
@@ -111,7 +113,7 @@ class FirstPatches:
         except InDoubt as error:  # it names one of the commands, which the caller can neither repeat nor resolve
             raise in_doubt(error.message, identity.request_id, identity.anchor_ms, call.home_key) from error
         header = header_of(partition_of(call.home_key, topology.partitions), topology, notes.log_time_ms)
-        return PatchFirstResponse(record=record, header=header)
+        return PatchFirstResponse(record=record, header=header, warnings=call.warnings)
 
     async def _checked(
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -128,7 +130,7 @@ class FirstPatches:
         wanted = parse_filter(criteria.filter)
         operand = requested_edits(request.edits, limits, filter_text=wanted.text)
         await refuse_filter_notation(request.edits.merge)
-        return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user)
+        return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user, [])
 
     async def _identity(self, call: FirstCall) -> Command:
         """The request id, the anchor and the owner, which are chosen as for any mutation."""
@@ -202,6 +204,7 @@ class FirstPatches:
         while True:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
             if (page := await self._page_with_matches(call, query)).records:
+                call.warnings[:] = page.warnings
                 return [Candidate(each.key, each.version) for each in page.records]
             # A read sees each partition at one moment. Between two, a record can move behind the position.
             if not (query.page_token or page.inexact) or not await self._has_match(call):

@@ -4,7 +4,7 @@ Concurrent queries share the view (passes.py). A query gets a timer only while i
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from msgspec.structs import replace
 
 from ....api._internal.slicing import Sliced, per_slice
-from ....api._internal.wire.merge import NodeMatches
+from ....api._internal.wire.merge import NodeMatches, response_bytes
 from ....api.errors import Overloaded, Reason
 from ....ring.topology import group_of_partition
 from ...reading.aggregates import NodeAggregate, aggregate_in_slices
@@ -29,15 +29,18 @@ from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_idle_slice, next_slice
 from ...runtime.slices import with_pauses
+from ...runtime.supervisor import Supervisor
 from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
+from .indexed_sorts import indexed_sort
 from .kept_views import KeptViews
 from .narrowing import narrowed
 from .page_warming import PageWarming
 from .passes import Passes
+from .running_sorts import RunningSorts
 from .sorting import sorted_query
 
 Result = TypeVar("Result")
@@ -95,6 +98,7 @@ class SelectedGroups(NamedTuple):
     behind_ms: int | None = 0
 
 
+Query: TypeAlias = Callable[[Sequence[int], QuerySpec], Coroutine[Any, Any, NodeAnswer]]
 SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
 WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
 
@@ -118,7 +122,9 @@ class ViewedGroups:
 class LocalQueries:
     """Answers queries from the groups that this node leads, or, for stale queries, from all of its replicas."""
 
-    def __init__(self, *, groups: Groups, replica_set: ReplicaSet, timeout_factor: float = 1.0) -> None:
+    def __init__(
+        self, *, groups: Groups, replica_set: ReplicaSet, supervisor: Supervisor, timeout_factor: float = 1.0
+    ) -> None:
         self._groups = groups
         self._replica_set = replica_set
         self._confirm_s_max = CONFIRM_S_MAX * timeout_factor
@@ -129,6 +135,7 @@ class LocalQueries:
         self._led: tuple[int, ...] = ()
         self._passes = Passes(open_view=self._open_view, check=self._check_for_pass)
         self._kept_views: KeptViews[ViewedGroups] = KeptViews()
+        self._running_sorts = RunningSorts(supervisor=supervisor, reusable_bytes=reusable_bytes)
         self.refused = 0
 
     @property
@@ -149,6 +156,8 @@ class LocalQueries:
         The lease is checked and the view is opened without an await in between, so the view includes every acknowledged
         write. Groups with damaged rows are refused. Raises Overloaded, TimeoutError, CatalogDiffers.
         """
+        if spec.result.sorting is not None and spec.result.sorting.id:
+            return await self._sort_once(self.query, groups, spec, timeout_s)
         until = asyncio.get_running_loop().time() + timeout_s
         try:
             return await self._query_in_slot(groups, spec, self._select_with_lease, until)
@@ -168,8 +177,18 @@ class LocalQueries:
 
         Raises as `query`.
         """
+        if spec.result.sorting is not None and spec.result.sorting.id:
+            return await self._sort_once(self.query_stale, groups, spec, timeout_s)
         until = asyncio.get_running_loop().time() + timeout_s
         return await self._query_in_slot(groups, spec, self._select_hosted, until)
+
+    async def _sort_once(self, query: Query, groups: Sequence[int], spec: QuerySpec, timeout_s: float) -> NodeAnswer:
+        """The id stands for the request. The rest of the key tells apart the reads of one call, as for an offset."""
+        sorting = spec.result.sorting
+        assert sorting is not None
+        key = query, tuple(groups), sorting, spec.source.index, spec.result.with_records
+        start = partial(query, groups, spec.with_result(sorting=replace(sorting, id=b"")))
+        return await self._running_sorts.answer(key, start, timeout_s)
 
     async def _query_in_slot(
         self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
@@ -383,6 +402,11 @@ class LocalQueries:
             return None, None, None
 
 
+def reusable_bytes(answer: NodeAnswer) -> int | None:
+    """A refused group may be readable by the time of a retry."""
+    return None if answer.refused else response_bytes(answer.answer.matches)
+
+
 def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
     """Raises CatalogDiffers, with the progress of builds, and RowsDamaged."""
     for outline, group in viewed.outlines.items():
@@ -416,7 +440,8 @@ def steps_of(
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
         return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
     if spec.result.sorting is not None:
-        return sorted_query(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
+        sort = sorted_query if spec.result.sorting.index is None else indexed_sort
+        return sort(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
     if spec.result.count_only and spec.source.index:
         return count_index(view, groups, spec, times)
     if spec.test.filter is not None:

@@ -58,6 +58,7 @@ from ...statemachine.query_spec import (
     PageLimits,
     QuerySpec,
     RecordTest,
+    SortIndex,
     Sorting,
     Source,
 )
@@ -217,8 +218,12 @@ class LeaderService:
         query = self._queries.query_stale if request.stale else self._queries.query
         try:
             timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
+            if request.sort.sort_id:  # so that `is_sorting` arrives in time
+                timeout_s /= 2
             answer, refused, behind_ms, lost, counts = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
+            if request.sort.sort_id and (request.stale or all(map(self._groups.is_leader, request.groups))):
+                return Reply(query=QueryReply(is_sorting=True))
             raise RequestLost("the query did not end in time") from error
         except CatalogDiffers as differs:
             return Reply(query=QueryReply(catalog=differs.catalog.SerializeToString()))
@@ -234,6 +239,8 @@ class LeaderService:
             read_until=answer.read_until,
             is_narrowed=answer.is_narrowed,
             sort_work=answer.sort_work,
+            sort_ties=answer.sort_ties,
+            absent_sort_fields=answer.absent_sort_fields,
         )
         for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
@@ -315,7 +322,14 @@ def sorting_of(request: QueryRequest) -> Sorting:
     if any(place >= len(sent.fields) for place in sent.inverted):
         raise RingholdError("UNKNOWN_REQUEST", "the sort inverts a field that it lacks")
     fields = tuple(map(IndexField.parse, sent.fields))
-    return Sorting(fields, frozenset(sent.inverted), sent.descending, sent.examined_max, Bounds(sent.start, sent.end))
+    index = None
+    if sent.HasField("index"):
+        given = sent.index
+        if not (request.index and request.filter and 0 < given.shared_fields <= min(given.fields, len(fields))):
+            raise RingholdError("UNKNOWN_REQUEST", "the index of the sort has none of its fields")
+        index = SortIndex(given.key_prefix, given.fields, given.shared_fields, frozenset(given.descending))
+    bounds = Bounds(sent.start, sent.end)
+    return Sorting(fields, frozenset(sent.inverted), sent.descending, sent.examined_max, bounds, index, sent.sort_id)
 
 
 def count_progress(request: QueryRequest) -> CountProgress:

@@ -23,6 +23,7 @@ from ...statemachine.encoding import value_in_row
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after, make_pair
 from ..queries.planning.field_bounds import Scope, Values, values_of
+from .absent_fields import AbsentFields
 
 SORT_WORK_MAX = 128 * MIB
 """For one page on all nodes together (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""
@@ -74,6 +75,11 @@ def too_many_to_sort(examined_max: int) -> InvalidRequest:
     return InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(examined_max)})
 
 
+def share_of_limits(records: int, work: int, sorting: Sorting) -> float:
+    """How close a sort has come to failing, from 0 to 1."""
+    return max(records / sorting.examined_max, work / SORT_WORK_MAX)
+
+
 def check_work(work: int) -> None:
     """Raises INDEX_NEEDED."""
     if work > SORT_WORK_MAX:
@@ -90,8 +96,9 @@ class SortedPage:
         self._spec = spec
         self._sorting = sorting
         self._values = sort_values(sorting.fields, sorting.inverted)
-        self._best = BestMatches(spec)
-        self._examined = 0
+        self.best = BestMatches(spec)
+        self._absent = AbsentFields(sorting.fields)
+        self.examined = 0
         self.cost = Cost()
 
     def of_groups(self, read: Read, groups: Sequence[int]) -> Sliced[NodeMatches]:
@@ -102,18 +109,24 @@ class SortedPage:
 
     def answer(self) -> Sliced[NodeMatches]:
         spec = self._spec
-        matches = self._best.in_order()
+        matches = self.best.in_order()
         if spec.result.fields and spec.result.with_records:
             matches = yield from projected(matches, spec.result.fields)
-        return NodeMatches(matches, self._best.first_dropped is not None, self._examined, sort_work=self.cost.work)
+        return NodeMatches(
+            matches,
+            self.best.first_dropped is not None,
+            self.examined,
+            sort_work=self.cost.work,
+            absent_sort_fields=self._absent.bits,
+        )
 
     def _add_all(self, read: Read, groups: Sequence[int]) -> Sliced[None]:
         rest = self.source
         while True:
             found: NodeMatches = yield from read(groups, rest)
             yield SEEK_WORK * len(groups)
-            self._examined += len(found.matches) if rest.test.filter is None else found.examined
-            if self._examined > self._sorting.examined_max:
+            self.examined += len(found.matches) if rest.test.filter is None else found.examined
+            if self.examined > self._sorting.examined_max:
                 raise too_many_to_sort(self._sorting.examined_max)
             check_work(self.cost.work)
             yield from self.add(found.matches)
@@ -135,9 +148,11 @@ class SortedPage:
                 message = f"the record {format_key(key)} can't be sorted by {error}"
                 raise error_for(Reason.RECORD_NOT_SORTABLE, message, {"key": key.hex()}) from None
             check_work(self.cost.work)
+            if self._absent.bits:
+                yield from self._absent.look_in(value_in_row(row))
             pair = make_pair(value, key)
             if start <= pair and (not end or pair < end):
-                self._best.add(pair, row if spec.result.with_records else b"")
+                self.best.add(pair, row if spec.result.with_records else b"")
 
     def _selected(self, rows: list[Row]) -> list[Row]:
         """Those that an index would read for the filter, so that a record with an array has the same place (P19)."""

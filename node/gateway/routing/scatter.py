@@ -39,6 +39,10 @@ class Question(ABC):
     def take(self, node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
         """Keep the answer of another node."""
 
+    def is_pending(self, _reply: Reply, /) -> bool:
+        """Whether the node is still working on its answer, and must be asked again. `take` gets only the last reply."""
+        return False
+
     def fail(self, _node: str, groups: Sequence[int], _error: Exception, /) -> Refusals:
         """A node has not answered. Raising the error ends the question."""
         return dict.fromkeys(groups)
@@ -83,8 +87,11 @@ async def ask_node(
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
-            request = router.journeys.prepare(question.request(groups), deadline)
-            reply = await router.request(node, groups[0], request, timeout_s)
+            while True:
+                request = router.journeys.prepare(question.request(groups), deadline)
+                reply = await router.request(node, groups[0], request, timeout_s)
+                if not question.is_pending(reply) or router.clock.now() >= deadline:
+                    break
             refusals = question.take(node, groups, reply)
     except PEER_ERRORS as error:
         refusals = question.fail(node, groups, error)

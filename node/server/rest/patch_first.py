@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from msgspec import field
+from msgspec import UNSET, UnsetType, field
 
 from ....api.errors import InvalidRequest, Reason
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
@@ -22,9 +22,10 @@ class PatchFirstJson(ChangesWithCriteria, kw_only=True):
 
 
 class PatchedFirstJson(models.AnswerModel, kw_only=True):
-    """The record after the patch, or null if none matches."""
+    """The record after the patch, or null if none matches. `warnings` are those of the query."""
 
     record: models.RecordJson | None
+    warnings: list[str] | UnsetType = UNSET
 
 
 async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFirstJson:
@@ -41,7 +42,8 @@ async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFi
     )
     response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))
-    return PatchedFirstJson(record=models.record_json(response.record) if response.HasField("record") else None)
+    record = models.record_json(response.record) if response.HasField("record") else None
+    return PatchedFirstJson(record=record, warnings=response.warnings[:] or UNSET)
 
 
 ROUTES: Final = (

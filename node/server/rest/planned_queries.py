@@ -64,7 +64,10 @@ class PlanJson(ExplanationJson, kw_only=True):
 
 
 class QueryPageJson(models.ReadModel, kw_only=True):
-    """A page of records, and the number of records examined for it. Either token continues the query."""
+    """A page of records, and the number of records examined for it. Either token continues the query.
+
+    `warnings` say that the sort is approaching its limit, or that no record has one of its fields.
+    """
 
     records: list[models.RecordJson]
     examined: int
@@ -72,6 +75,7 @@ class QueryPageJson(models.ReadModel, kw_only=True):
     previous_page_token: models.Token | None
     explanation: PlanJson | UnsetType = UNSET
     read_token: str | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 class DeleteByCriteriaJson(CriteriaJson, kw_only=True):
@@ -124,6 +128,7 @@ async def read_page(call: RestCall, given: PlannedParameters, wanted: bytes) -> 
         previous_page_token=token_text(page.previous_page_token) or None,
         explanation=plan_json(page) if given.explain else UNSET,
         read_token=token_text(page.read_token) or UNSET,
+        warnings=page.warnings[:] or UNSET,
         **models.age_fields(page),
     )
 

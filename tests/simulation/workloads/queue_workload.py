@@ -133,7 +133,7 @@ class QueueWorker(TransactionClient):
         )
         Patch(b"", {"state": "taken"}, append={"takers": [name]})._fill_edits(request.edits)
         try:
-            record = await self._call(self._core.patch_first(request, None, None, self._settings.timeout_s))
+            record, _ = await self._call(self._core.patch_first(request, None, None, self._settings.timeout_s))
         except InDoubt as error:
             await self._resolve_take(take, error)
             return

@@ -17,12 +17,12 @@ from .....api._internal.slicing import per_slice
 from .....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from .....api.errors import InvalidRequest
 from .....api.limits import Limits
-from .....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
+from .....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request, SortQuery
 from ....reading.assumed_indexes import CatalogDiffers
 from ....reading.queries import GroupCount, IndexCount
 from ....runtime.event_loop import next_slice
 from ....statemachine.catalog import decode_catalog
-from ....statemachine.query_spec import QuerySpec
+from ....statemachine.query_spec import QuerySpec, Sorting
 from ...gathering import Gathering, GatheringRoom
 from ...leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from ...leader.sent_branches import add_ranges
@@ -212,11 +212,8 @@ class PageQuestion(Question):
             query.merged_fields = spec.source.merged_fields
         if spec.source.outdated_from:
             query.outdated_from = spec.source.outdated_from
-        if (sorting := spec.result.sorting) is not None:
-            query.sort.fields.extend(map(str, sorting.fields))
-            query.sort.inverted.extend(sorted(sorting.inverted))
-            query.sort.descending, query.sort.examined_max = sorting.descending, sorting.examined_max
-            query.sort.start, query.sort.end = sorting.bounds
+        if spec.result.sorting is not None:
+            fill_sort(query.sort, spec.result.sorting)
         if spec.result.progress is not None:
             query.count_mark, query.count_last, query.count_prefix = spec.result.progress
         if (aggregate := spec.result.aggregate) is not None:
@@ -229,6 +226,9 @@ class PageQuestion(Question):
             query.aggregate.SetInParent()
         return Request(query=query)
 
+    def is_pending(self, reply: Reply) -> bool:
+        return reply.query.is_sorting
+
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
         sent = reply.query
         if sent.HasField("catalog"):
@@ -237,7 +237,7 @@ class PageQuestion(Question):
             except (ValueError, InvalidRequest):  # an invalid answer counts as none
                 return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
         pairs, rows = sent.pairs[:], sent.rows[:]
-        if rows and len(rows) != len(pairs):  # an invalid answer counts as none
+        if sent.is_sorting or (rows and len(rows) != len(pairs)):  # a late or invalid answer counts as none
             return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
         matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
         counts = []
@@ -245,7 +245,16 @@ class PageQuestion(Question):
             indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
             values = list(zip(count.values, count.value_counts, strict=False))
             counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
-        found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until, sent.is_narrowed, sent.sort_work)
+        found = NodeMatches(
+            matches,
+            sent.has_more,
+            sent.examined,
+            sent.read_until,
+            sent.is_narrowed,
+            sent.sort_work,
+            sent.sort_ties,
+            sent.absent_sort_fields,
+        )
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
         answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
         return self._add(node, groups, answer, sent.leader_hints)
@@ -280,6 +289,20 @@ class PageQuestion(Question):
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
+
+
+def fill_sort(sent: SortQuery, sorting: Sorting) -> None:
+    sent.fields.extend(map(str, sorting.fields))
+    sent.inverted.extend(sorted(sorting.inverted))
+    sent.descending = sorting.descending
+    sent.examined_max = sorting.examined_max
+    sent.start, sent.end = sorting.bounds
+    sent.sort_id = sorting.id
+    if (index := sorting.index) is not None:
+        sent.index.key_prefix = index.key_prefix
+        sent.index.fields = index.fields
+        sent.index.shared_fields = index.shared_fields
+        sent.index.descending.extend(sorted(index.descending))
 
 
 def node_spec(

@@ -38,6 +38,8 @@ def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) 
     if sort is None:
         return
     sorting = sort.sorting
+    if sorting.is_given_by_index:
+        return
     for place, field in enumerate(sorting.fields):
         sign = "-" if sorting.descending != (place in sorting.inverted) else ""
         explanation.sorted_by.append(sign + abbreviated(str(field)))

@@ -44,6 +44,7 @@ from ....statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec,
 from ....statemachine.range_checks import RangeDigest
 from ....storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
 from ...gathering import Gathering, GatheringRoom
+from ...leader.absent_fields import AbsentFields
 from ...leader.sorting import sorted_query
 from ...records import fill_record, is_stale
 from ...turns import Turns
@@ -52,9 +53,11 @@ from ..planning.index_choice import Order, is_sorted_by, parse_order
 from ..planning.partitions import Reading
 from ..planning.planner import Planner
 from ..planning.selection_ranges import check_paths, invalid
+from ..planning.sort_planning import PlannedSort
 from .coverage import Coverage
 from .query_pages import check_query_lists, sort_options
 from .responses import fill_messages
+from .sort_warnings import field_warnings
 
 FIRST_PAGE_MATCHES = 16
 PAGE_MATCHES_MAX = 1_000
@@ -221,6 +224,8 @@ class GuardedQueries:
         if response_bytes(matches) > (bytes_max := self._coverage.limits.message_bytes_max * 3 // 4):
             message = f"a query of a transaction returns at most {bytes_max:,} bytes: give a limit, or count"
             raise InvalidRequest(Reason.ANSWER_TOO_LARGE, message, {"limit": str(bytes_max)})
+        if planned.sort is not None and not request.sort_fields:
+            response.warnings.extend(await with_pauses(order_warnings(planned.sort, [*matches, *examination.matches])))
         await fill_messages(partial(add_records, response), matches, planned.plan)
         return response
 
@@ -324,6 +329,16 @@ def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[l
     )
     found = yield from sorted_query(read, planned.plan.groups, spec)
     return [(pair.partition(END)[2], row) for pair, row in found.matches]
+
+
+def order_warnings(sort: PlannedSort, matches: Sequence[Match]) -> Sliced[list[str]]:
+    absent = AbsentFields(sort.sorting.fields)
+    for _, row in matches:
+        if not absent.bits:
+            break
+        yield len(row)
+        yield from absent.look_in(value_in_row(row))
+    return field_warnings(sort, [NodeMatches(matches, has_more=False, absent_sort_fields=absent.bits)])
 
 
 def add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:

@@ -24,6 +24,7 @@ from .key_walk import KeyWalk
 from .partial_results import NO_SHARE, read_share
 from .pipeline_types import NO_PAGE, Asking, Found, Selection
 from .route_counts import RouteCounts
+from .sort_warnings import sorted_records
 from .unique_lookup import UniqueLookups
 from .unique_values import Settling, unique_values
 from .visible_matches import visible_page
@@ -127,10 +128,12 @@ class Pipeline:
         if unique_values(selection, asking):
             return await self._sorted_holders(selection, spec, asking, sorting)
         found = await self._merged(selection, spec, asking)
-        if found.examined > sorting.examined_max:
-            raise too_many_to_sort(sorting.examined_max)
         assert found.gathered is not None, "the partitions were asked"
-        check_work(sum([answer.sort_work for answer in found.gathered.answers]))
+        found.sorted_parts = found.gathered.answers
+        if sorted_records(sorting, found.sorted_parts) > sorting.examined_max:
+            raise too_many_to_sort(sorting.examined_max)
+        if sorting.index is None:  # else each leader has a budget for its page
+            check_work(sum([answer.sort_work for answer in found.sorted_parts]))
         if selection.hides_keys:
             found.examined = 0
         self.routes.add_read(has_tag=selection.has_tag)
@@ -174,6 +177,7 @@ class Pipeline:
             rest = rest.with_source(bounds=bounds_after(source.bounds, found.page.resume, descending=source.descending))
         best = await with_pauses(page.answer())
         found.page = Page(list(best.matches), best.has_more, best.matches[-1][0] if best.has_more else None)
+        found.sorted_parts = [best]
         return found, pages
 
     async def _all_keys(self, selection: Selection, asking: Asking) -> set[bytes]:

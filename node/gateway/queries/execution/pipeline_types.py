@@ -6,7 +6,7 @@ from types import MappingProxyType
 from msgspec import Struct
 
 from .....api._internal.wire.hash_tags import has_hash_tag, tag_of
-from .....api._internal.wire.merge import Page
+from .....api._internal.wire.merge import NodeMatches, Page
 from .....api._internal.wire.page_token import query_checksum
 from .....api.errors import InvalidRequest, Reason
 from .....api.limits import Limits
@@ -80,6 +80,8 @@ class Found(Struct):
     values: Mapping[bytes, int] = MappingProxyType({})
     indexes: Sequence[IndexCount] = ()
     count_token: bytes = b""
+    sorted_parts: Sequence[NodeMatches] = ()
+    """The answers of a sort, for its warnings."""
     is_inexact: bool = False
     """A record can move across the position at which this page of a count begins or ends."""
 

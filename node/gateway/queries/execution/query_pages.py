@@ -6,6 +6,8 @@ A page token has the plan's choice, so a new index does not change the order of 
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from hashlib import sha256
+from itertools import count
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +18,7 @@ from .....api._internal.values.paths import path_text
 from .....api._internal.wire import page_token
 from .....api._internal.wire.merge import Match
 from .....api._internal.wire.positions import (
+    SORTED_PAGE_ITEMS_MAX,
     Choice,
     Cursor,
     criteria_checksum,
@@ -39,7 +42,7 @@ from ....statemachine.query_spec import Output, QuerySpec, Sorting
 from ....storage.keyspace import END, Bounds, bounds_from
 from ...records import fill_record, is_stale
 from ..planning.covered_filters import is_covered
-from ..planning.criteria_planning import Preferences, QueryPlan
+from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
 from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
 from ..planning.partitions import Reading
 from ..planning.planner import Planner
@@ -56,6 +59,7 @@ from .partial_results import NO_SHARE
 from .pipeline import Pipeline
 from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
+from .sort_warnings import warnings_of
 from .visible_matches import skipping_until
 
 
@@ -85,7 +89,8 @@ def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptio
         return None
     if request.sort_fields and len(request.sort_fields) != len(request.order_by):
         raise invalid("`sort_fields` has one item for each of `order_by`")
-    return SortOptions(cursor.read_by, [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields])
+    fields = [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields]
+    return SortOptions(cursor.read_by, fields, may_use_index=not request.with_read_token)
 
 
 def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
@@ -116,6 +121,7 @@ class QueryPages:
     def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
         self._pipeline = pipeline
         self._planner = planner
+        self._sort_numbers = count()
 
     async def page(
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -191,7 +197,7 @@ class QueryPages:
             set_choice(response.share, planned.choice)
         if request.stored_format:
             response.first_page_token = token_of(first, call.checksum)
-        if may_be_joined(selection, call.asking):
+        if planned.choice != SCAN and may_be_joined(selection, call.asking):
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain:
             await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
@@ -247,6 +253,8 @@ class QueryPages:
         # It does not say whether the page has taken several reads, which would tell of the hidden keys.
         found.is_inexact = selection.hides_keys and can_move(plan.spec)
         describe(response, found, plan, call.asking.topology, call.checksum)
+        if sort is not None:
+            response.warnings.extend(warnings_of(call.request, sort, found.sorted_parts))
         if cursor.skip:
             response.skipped = cursor.skip - skip
         edge = edge_after(found.page, descending=spec.source.descending)
@@ -285,6 +293,14 @@ class QueryPages:
         read = partial(self._pipeline.page, selection, asking=asking)
         return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, coverage.limits)
 
+    def _sort_id(self, call: QueryCall) -> bytes:
+        """Without an id from the client, only the attempts of this gateway share their sorts."""
+        request, asking = call.request, call.asking
+        if not request.sort_id:
+            return f"{self._pipeline.coverage.router.node_id} {asking.deadline} {next(self._sort_numbers)}".encode()
+        user = "" if asking.user is None else asking.user.user
+        return sha256(msgspec.msgpack.encode([user, request.SerializeToString(deterministic=True)])).digest()
+
     def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
         """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
         request, source = call.request, plan.spec.source
@@ -302,7 +318,10 @@ class QueryPages:
             bounds = bounds_from(bounds, pair, descending=descending)
         limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
         if sorting is not None:
-            sorting, bounds = replace(sorting, bounds=bounds), source.bounds
+            sorting = replace(sorting, bounds=bounds, id=self._sort_id(call))
+            bounds = source.bounds
+            if not sorting.is_given_by_index and not call.cursor.skip:
+                limit = max(limit, min(request.sorted_limit, SORTED_PAGE_ITEMS_MAX))
         return QuerySpec(
             source=replace(source, bounds=bounds, descending=descending),
             limits=replace(plan.spec.limits, matches_max=limit, bytes_max=bytes_max),

@@ -10,6 +10,8 @@ from copy import copy
 from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from .....api._internal.filters.parsing import Filter, parse_filter
 from .....api._internal.indexes.index_definitions import FIRST_RULES
 from .....api._internal.indexes.index_values import join_fields
@@ -22,7 +24,7 @@ from .....api.limits import Limits, too_large
 from .....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from .....ring.access import Permissions, Right
-from .....ring.feature_levels import FILTERS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
+from .....ring.feature_levels import FILTERS_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
 from .....ring.hashing import partition_of
 from .....ring.topology import Topology, group_of_partition
 from ....reading.queries import RANGES_MAX
@@ -31,14 +33,15 @@ from ....statemachine.catalog import READY
 from ....statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 from ....statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ....storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
-from .field_bounds import WHOLE_RECORD, Scope
+from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope
 from .index_advice import Unserved, needs_index, why_scanned
-from .index_choice import NO_ORDER, Access, Order, Ranking
+from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null
 from .index_unions import branches_of, has_branches, united_part
 from .partitions import Reading, groups_of
 from .plan_cache import ranked
 from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, Plan, Probe, assumed_ids, not_ready
 from .selection_ranges import bounds_of_keys, invalid
+from .sort_indexes import best_sort_index
 from .sort_planning import PlannedSort, SortOptions, before_sorts, is_for_lack_of_index, planned_sort, without_source
 
 SCAN = 0
@@ -171,9 +174,16 @@ class CriteriaPlanning:
             chosen = self._chosen
         if isinstance(chosen, RingholdError):
             raise chosen
-        is_settled = self._is_catalog_current or wanted.choice is not None
+        may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
+        is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
-        return planned if sort is None else planned._replace(sort=sort)
+        return planned if sort is None else _with_sort(planned, sort)
+
+    @property
+    def _may_sort_by_index(self) -> bool:
+        """In ascending order the records without a value come first, and only a whole scan finds them all."""
+        is_enabled = self._sort is not None and self._sort.may_use_index and self._feature_level >= INDEXED_SORTS_LEVEL
+        return is_enabled and self._wanted.order.descending and self._wanted.choice in (None, SCAN)
 
     def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
         """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
@@ -191,7 +201,17 @@ class CriteriaPlanning:
         if isinstance(source, RingholdError):
             self._chosen = without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
-        sort = planned_sort(wanted.order, options, covering, self._limits, refusal)
+        root = wanted.scope.within(wanted.filter.root)
+        asks_for_values = is_for_lack_of_index(source) and excludes_null(wanted.order.fields[0], root)
+        if self._may_sort_by_index and (source is None or asks_for_values):
+            ready = [each for each in covering if each.id not in unready]
+            # On a first page, a model reads its fields only like the indexes that may serve.
+            read_like = ready if options.fields and not options.read_by else covering
+            sort = planned_sort(wanted.order, options, read_like, self._limits, refusal)
+            if isinstance(sort, PlannedSort) and (indexed := _by_index(wanted, sort, ready)):
+                self._chosen, sort = indexed
+                return unordered, sort
+        sort = planned_sort(wanted.order, options._replace(may_use_index=False), covering, self._limits, refusal)
         if isinstance(sort, RingholdError):  # `probe_for` asks whether the token's gateway knew more than this one
             self._chosen = sort
             return unordered, None
@@ -255,6 +275,25 @@ def _is_mirrored(order: Order, chosen: Choice | United | None) -> bool:
         return False
     known = chosen.known[0] if isinstance(chosen, United) else chosen.known
     return order.is_mirrored_in(known.definition)
+
+
+def _by_index(wanted: Wanted, sort: PlannedSort, indexes: Sequence[KnownIndex]) -> tuple[Choice, PlannedSort] | None:
+    """The sort with an index in place of a scan. A page may end at any of its keys, so the user must see them all."""
+    visible = [it for it in indexes if wanted.user is None or wanted.user.allows(Right.READ, it.definition.prefix)]
+    best = best_sort_index(sort.sorting, visible, wanted.scope.within(wanted.filter.root), wanted.criteria.prefix)
+    if best is None:
+        return None
+    known, index = best
+    whole_index = Choice(known, Access(known.definition, (ANY_VALUE,)), ())
+    return whole_index, sort._replace(sorting=replace(sort.sorting, index=index))
+
+
+def _with_sort(planned: QueryPlan, sort: PlannedSort) -> QueryPlan:
+    """The index of a sort only saves work, so its page tokens are those of a scan."""
+    if (index := sort.sorting.index) is None:
+        return planned._replace(sort=sort)
+    spec = planned.plan.spec.with_test(filter=planned.filter, once_last=0 not in index.descending)
+    return planned._replace(plan=planned.plan._replace(spec=spec), access=None, choice=SCAN, sort=sort)
 
 
 def _united_plan(wanted: Wanted, united: United, spec: QuerySpec, groups: Sequence[int]) -> QueryPlan:

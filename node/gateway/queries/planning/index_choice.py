@@ -9,12 +9,13 @@ from itertools import islice, product, takewhile
 from math import prod
 from typing import NamedTuple, TypeAlias
 
-from .....api._internal.filters.conditions import ElementMatch, follows_from
+from .....api._internal.filters.conditions import Compare, ElementMatch, Not, follows_from
 from .....api._internal.indexes.conversions import Conversion
 from .....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
 from .....api._internal.indexes.index_fields import IndexField
 from .....api._internal.indexes.time_zones import are_alike
 from .....api._internal.slicing import Sliced, per_slice
+from .....api._internal.values.comparisons import Operand, Operator
 from .....api._internal.values.paths import Path
 from .....api.errors import InvalidRequest
 from ....reading.queries import RANGES_MAX
@@ -236,10 +237,11 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     if any(shared_path(definition, field) for field in definition.fields):
         elements = [root.within(each.condition, each.path) for each in root.parts if isinstance(each, ElementMatch)]
         scopes += elements[:ELEMENT_SCOPES_MAX]
+    may_read_all = order.fields or excludes_null(definition.fields[0], root)
     found = []
     for scope in scopes:
         access = Access(definition, (yield from _selected(definition, root, scope, order)), place)
-        if access.selected and access.equalities >= place and (order.fields or access.is_bounded):
+        if access.selected and access.equalities >= place and (may_read_all or access.is_bounded):
             found.append(access)
     return min(found, key=Access.rank, default=None)
 
@@ -271,6 +273,11 @@ def best_first(found: Ranking, root: Scope) -> Sliced[Ranking]:
         counted = last if sole is None or sole.are_points else sole
         ranks[position] = access._replace(selected=(*leading, counted)).rank()
     return sorted(found, key=lambda each: ranks[each[0]])
+
+
+def excludes_null(field: IndexField, root: Scope) -> bool:
+    """Whether the filter has `$ne: null` for a field. That proves no entry, because [] and NaN match it too."""
+    return Not(Compare(own_path(field), Operator.EQUAL, Operand(None))) in root.parts
 
 
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:

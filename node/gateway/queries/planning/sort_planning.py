@@ -9,8 +9,10 @@ that takes several reads, it starts again when it meets a record twice or a key 
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
+from .....api._internal.indexes.conversions import Conversion
 from .....api._internal.indexes.index_fields import IndexField
 from .....api._internal.wire.page_token import invalid_token
 from .....api.errors import Reason, RingholdError, error_for
@@ -19,6 +21,7 @@ from .....ring.feature_levels import SORT_LEVEL
 from ....statemachine.query_spec import Sorting
 from .index_choice import Order, is_sorted_by
 from .plans import KnownIndex
+from .sort_indexes import reads_alike
 
 AS_WRITTEN = 0
 """In `read_by`: no index says how to read the field."""
@@ -29,6 +32,8 @@ class SortOptions(NamedTuple):
 
     read_by: Sequence[int] = ()
     fields: Sequence[IndexField] = ()
+    may_use_index: bool = False
+    """Whether an index may supply the records that have a value (sort_indexes.py)."""
 
 
 class PlannedSort(NamedTuple):
@@ -63,7 +68,12 @@ def planned_sort(
     read_by = []
     fields: dict[IndexField, bool] = {}  # two spellings of a field may turn out to be the same
     for place, written in enumerate(order.fields):
-        known = {} if options.fields else _readings(written, indexes)
+        if not options.fields:
+            known = _readings(written, indexes)
+        elif options.may_use_index or options.read_by:
+            known = _typed_readings(options.fields[place], indexes)
+        else:
+            known = {}
         if options.read_by:
             chosen = options.read_by[place]
         else:
@@ -71,7 +81,7 @@ def planned_sort(
         if chosen != AS_WRITTEN and chosen not in known:
             return invalid_token("an index of the page token has been dropped or changed: restart the query")
         read_by.append(chosen)
-        field = options.fields[place] if options.fields else known.get(chosen, written)
+        field = known.get(chosen, options.fields[place] if options.fields else written)
         fields.setdefault(field, place in order.inverted)
     inverted = frozenset(place for place, is_inverted in enumerate(fields.values()) if is_inverted)
     sorting = Sorting(tuple(fields), inverted, order.descending, limits.sort_examined_max)
@@ -85,6 +95,13 @@ def _readings(written: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, I
     """
     whole = [each for each in indexes if each.definition.filter is None]
     return {each.token_id: it for each in whole for it in each.definition.fields[::-1] if is_sorted_by(written, it)}
+
+
+def _typed_readings(field: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, IndexField]:
+    """A model sorts dates and UUIDs as strings. Its indexes convert them, which keeps the order but not the pairs."""
+    typed = [] if field.conversion else [replace(field, conversion=it) for it in (Conversion.DATE, Conversion.UUID)]
+    whole = [each for each in indexes if each.definition.filter is None]
+    return {each.token_id: it for each in whole for it in typed if reads_alike(it, each.definition.fields[0])}
 
 
 def without_source(refusal: object, of_source: RingholdError) -> RingholdError:

@@ -559,16 +559,16 @@ class SortQuery(_message.Message):
     def __init__(self, fields: _Optional[_Iterable[str]] = ..., inverted: _Optional[_Iterable[int]] = ..., descending: bool = ..., examined_max: _Optional[int] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., sort_id: _Optional[bytes] = ..., index: _Optional[_Union[SortIndex, _Mapping]] = ...) -> None: ...
 
 class SortIndex(_message.Message):
-    __slots__ = ("key_prefix", "is_compound", "has_whole_order", "is_descending")
+    __slots__ = ("key_prefix", "fields", "shared_fields", "descending")
     KEY_PREFIX_FIELD_NUMBER: _ClassVar[int]
-    IS_COMPOUND_FIELD_NUMBER: _ClassVar[int]
-    HAS_WHOLE_ORDER_FIELD_NUMBER: _ClassVar[int]
-    IS_DESCENDING_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    SHARED_FIELDS_FIELD_NUMBER: _ClassVar[int]
+    DESCENDING_FIELD_NUMBER: _ClassVar[int]
     key_prefix: bytes
-    is_compound: bool
-    has_whole_order: bool
-    is_descending: bool
-    def __init__(self, key_prefix: _Optional[bytes] = ..., is_compound: bool = ..., has_whole_order: bool = ..., is_descending: bool = ...) -> None: ...
+    fields: int
+    shared_fields: int
+    descending: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, key_prefix: _Optional[bytes] = ..., fields: _Optional[int] = ..., shared_fields: _Optional[int] = ..., descending: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AggregateQuery(_message.Message):
     __slots__ = ("aggregation", "prefix", "hash_tag", "after")
@@ -644,7 +644,7 @@ class GroupCount(_message.Message):
     def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ..., mark: _Optional[bytes] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting")
     PAIRS_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -660,6 +660,7 @@ class QueryReply(_message.Message):
     SORT_WORK_FIELD_NUMBER: _ClassVar[int]
     SORT_TIES_FIELD_NUMBER: _ClassVar[int]
     ABSENT_SORT_FIELDS_FIELD_NUMBER: _ClassVar[int]
+    IS_SORTING_FIELD_NUMBER: _ClassVar[int]
     pairs: _containers.RepeatedScalarFieldContainer[bytes]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     has_more: bool
@@ -675,7 +676,8 @@ class QueryReply(_message.Message):
     sort_work: int
     sort_ties: int
     absent_sort_fields: int
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ...) -> None: ...
+    is_sorting: bool
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")

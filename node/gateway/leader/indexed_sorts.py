@@ -1,0 +1,180 @@
+"""Sorts with the help of an index that lacks the records without a value, as for "newest first" on an optional field.
+
+Those records, the *remainder*, come last in descending order. A page reads the index until it is full, and scans for
+the remainder only if the index runs out. Both are read in one view, so no record can move between them (P4). The pairs
+are those of a plain sort, so a page token works with or without the index.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from ....api._internal.slicing import WORK_PER_STEP, Sliced
+from ....api._internal.wire.merge import Match, NodeMatches
+from ....api.limits import MIB
+from ...reading.queries import PAIR_WORK, SEEK_WORK
+from ...statemachine.encoding import ROW_HEAD_BYTES, split_valid_indexes
+from ...statemachine.query_spec import NO_INDEX, Output, QuerySpec, RecordTest, SortIndex, Sorting, Source
+from ...storage.keyspace import END, Bounds, bounds_after, escape, keys_with_prefix
+from .sort_positions import SortPositions
+from .sorting import Read, SortedPage, check_work, too_many_to_sort
+
+PAGE_WORK_MAX = 16 * MIB
+"""After this much work, a page ends early at the next position up to which it is complete."""
+
+FEW_RECORDS = 100
+"""A prefix with so few records is sorted without the index, which may have millions of entries for other keys."""
+
+
+def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[NodeMatches]:
+    """Raises as `sorted_query`, but only records that the index does not order count toward the limit."""
+    sorting = spec.result.sorting
+    assert sorting is not None
+    assert sorting.index is not None, "another sort reads its whole source"
+    sort = IndexedSort(read=read, groups=groups, spec=spec, sorting=sorting, index=sorting.index)
+    return sort.page.cost.counting(sort.answer(), WORK_PER_STEP)
+
+
+class IndexedSort:
+    """One page on one leader. The methods that add records return whether the page has ended."""
+
+    def __init__(
+        self, *, read: Read, groups: Sequence[int], spec: QuerySpec, sorting: Sorting, index: SortIndex
+    ) -> None:
+        self.page = SortedPage(spec=spec, sorting=sorting)
+        self._read = read
+        self._groups = groups
+        self._spec = spec
+        self._sorting = sorting
+        self._descending = spec.source.descending
+        self._positions = SortPositions(sorting, index)
+        self._nulls = self._positions.ties_of([None])
+        self._entry_name = escape(spec.source.index.encode())
+        self._scan = replace(
+            self.page.source,
+            source=Source(NO_INDEX, keys_with_prefix(index.key_prefix), self._descending),
+            test=RecordTest(hash_tag=spec.test.hash_tag, filter=spec.test.filter),
+        )
+        self._chunk_matches = spec.limits.matches_max + 1
+        self._reached = b""
+        """All matches up to this position have been added."""
+        self._ties = 0
+        self._most_ties = 0
+        self._has_used_budget = False
+
+    def answer(self) -> Sliced[NodeMatches]:
+        if self._spec.test.key_prefixes and (yield from self._has_few_records()):
+            plain = replace(self._scan, limits=self._spec.limits, result=self._spec.result)
+            return (yield from SortedPage(spec=plain, sorting=self._sorting).of_groups(self._read, self._groups))
+        first, second = self._add_indexed, self._add_remainder
+        if not self._descending:  # a previous page
+            first, second = second, first
+        has_ended = (yield from first()) or self._advance(self._nulls.end) or (yield from second())
+        found = (yield from self.page.answer())._replace(sort_ties=self._most_ties)
+        if not has_ended or self._is_full():
+            return found
+        complete = [match for match in found.matches if self._has_reached(match[0])]
+        return found._replace(matches=complete, has_more=False, read_until=self._reached)
+
+    def _has_few_records(self) -> Sliced[bool]:
+        keys = replace(self._scan, test=RecordTest(), result=Output())
+        few = min(FEW_RECORDS, self._sorting.examined_max)
+        found: NodeMatches = yield from self._read(self._groups, keys.with_limits(matches_max=few))
+        return not (found.has_more or found.read_until)
+
+    def _add_indexed(self) -> Sliced[bool]:
+        if b"" < self._sorting.bounds.end <= self._nulls.end:
+            return False
+        bounds = _overlap(self._spec.source.bounds, self._positions.entries_within(self._sorting.bounds))
+        rest = self.page.source.with_source(bounds=bounds, descending=self._descending != self._positions.is_mirrored)
+        while True:
+            matches, last = yield from self._next_chunk(self._groups, rest)
+            yield from self.page.add(matches)
+            if not last:
+                return False
+            reached = self._positions.reached_at(last, descending=self._descending)
+            if reached == self._reached:
+                self._add_ties(len(matches))
+            elif self._advance(reached):
+                return True
+            rest = _after(rest, last)
+
+    def _add_remainder(self) -> Sliced[bool]:
+        start, end = self._sorting.bounds
+        if start >= self._nulls.end:
+            return False
+        if len(self._sorting.fields) > 1:
+            for group in self._groups:  # a scan of several groups would test some records twice
+                yield from self._add_whole_remainder(group)
+            return False
+        before_keys = self._nulls.start + END
+        keys = [each.removeprefix(before_keys) if each.startswith(before_keys) else b"" for each in (start, end)]
+        rest = self._scan.with_source(bounds=_overlap(self._scan.source.bounds, Bounds(*keys)))
+        while True:
+            matches, last = yield from self._next_chunk(self._groups, rest)
+            yield from self._add_unindexed(matches)
+            if not last:
+                return False
+            if self._advance(before_keys + last):
+                return True
+            rest = _after(rest, last)
+
+    def _add_whole_remainder(self, group: int) -> Sliced[None]:
+        """Later fields order the remainder, so any of its records may come first."""
+        rest = self._scan
+        while True:
+            matches, last = yield from self._next_chunk([group], rest)
+            self._add_ties((yield from self._add_unindexed(matches)))
+            if not last:
+                return
+            rest = _after(rest, last)
+
+    def _add_unindexed(self, scanned: Sequence[Match]) -> Sliced[int]:
+        unindexed = []
+        for key, row in scanned:
+            entries = split_valid_indexes(row[ROW_HEAD_BYTES:])
+            if not any(each.startswith(self._entry_name) for each in entries):
+                unindexed.append((END + key, row))
+            yield PAIR_WORK * len(entries)
+        yield from self.page.add(unindexed)
+        return len(unindexed)
+
+    def _next_chunk(self, groups: Sequence[int], rest: QuerySpec) -> Sliced[tuple[Sequence[Match], bytes]]:
+        """Returns the next matches, and the pair after which there may be more. That is empty at the end."""
+        count = min(self._chunk_matches, rest.limits.matches_max)
+        self._chunk_matches = 2 * count
+        found: NodeMatches = yield from self._read(groups, rest.with_limits(matches_max=count))
+        yield SEEK_WORK * len(groups)
+        self.page.examined += found.examined
+        check_work(self.page.cost.work)
+        self._has_used_budget |= bool(found.read_until) or self.page.examined >= self._spec.limits.examined_max
+        return found.matches, found.matches[-1][0] if found.has_more else found.read_until
+
+    def _add_ties(self, count: int) -> None:
+        self._ties += count
+        self._most_ties = max(self._most_ties, self._ties)
+        if self._ties > self._sorting.examined_max:
+            raise too_many_to_sort(self._sorting.examined_max)
+
+    def _advance(self, reached: bytes) -> bool:
+        """Notes that the sort is complete up to a position. Returns whether the page ends there."""
+        self._reached = reached
+        self._ties = 0
+        start, end = self._sorting.bounds
+        makes_progress = start < reached and (not end or reached < end)
+        return self._is_full() or (makes_progress and (self._has_used_budget or self.page.cost.work >= PAGE_WORK_MAX))
+
+    def _is_full(self) -> bool:
+        best = self.page.best
+        return best.first_dropped is not None and self._has_reached(best.in_order()[-1][0])
+
+    def _has_reached(self, pair: bytes) -> bool:
+        return pair >= self._reached if self._descending else pair <= self._reached
+
+
+def _overlap(one: Bounds, other: Bounds) -> Bounds:
+    return Bounds(max(one.start, other.start), min(one.end or other.end, other.end or one.end))
+
+
+def _after(spec: QuerySpec, last: bytes) -> QuerySpec:
+    return spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=spec.source.descending))

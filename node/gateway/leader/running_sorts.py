@@ -1,0 +1,81 @@
+"""Lets a sort outlive the attempt that has asked for it, so that a retry waits for it instead of starting over.
+
+Clients and gateways end an attempt after a few seconds, because they can't tell a busy node from a dead one. All
+attempts of a call have the same sort id, through any gateway. The sort began within that call, so it is fresh (P4).
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Hashable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Generic, TypeVar
+
+from ....api.limits import MIB
+from ...runtime.supervisor import Supervisor
+
+Answer = TypeVar("Answer")
+
+ABANDONED_S = 2.0
+"""A sort is cancelled if nobody has waited for it for this long. It must exceed the pause between two attempts."""
+
+CHECK_INTERVAL_S = 0.5
+
+QUICK_S = 0.25
+KEPT_S = 10.0
+"""The answer of a sort that was not quick is kept, because the attempt may still time out waiting for another node."""
+
+KEPT_BYTES_MAX = 16 * MIB
+"""For all kept answers (P12). A retry that finds none sorts again."""
+
+
+@dataclass(slots=True)
+class RunningSort(Generic[Answer]):
+    task: asyncio.Task[Answer]
+    wanted_at: float
+    waiters: int = 0
+
+
+class RunningSorts(Generic[Answer]):
+    """`reusable_bytes` returns the size of an answer, or None if a retry needs a new one."""
+
+    def __init__(self, *, supervisor: Supervisor, reusable_bytes: Callable[[Answer], int | None]) -> None:
+        self._supervisor = supervisor
+        self._reusable_bytes = reusable_bytes
+        self._sorts: dict[Hashable, RunningSort[Answer]] = {}
+        self._kept_bytes = 0
+
+    async def answer(self, key: Hashable, start: Callable[[], Coroutine[Any, Any, Answer]], timeout_s: float) -> Answer:
+        """Waits for the sort with this key, which it starts if necessary. Raises TimeoutError, and as the sort."""
+        loop = asyncio.get_running_loop()
+        if (sort := self._sorts.get(key)) is None:
+            sort = self._sorts[key] = RunningSort(loop.create_task(start()), loop.time())
+            owner = self._supervisor.spawn("sort", self._own(key, sort))
+            owner.add_done_callback(lambda _: sort.task.cancel())
+        sort.waiters += 1
+        try:
+            await asyncio.wait([sort.task], timeout=None if timeout_s == inf else timeout_s)
+        finally:
+            sort.waiters -= 1
+            sort.wanted_at = loop.time()
+        if not sort.task.done() or sort.task.cancelled():
+            raise TimeoutError
+        return sort.task.result()
+
+    async def _own(self, key: Hashable, sort: RunningSort[Answer]) -> None:
+        now, task = asyncio.get_running_loop().time, sort.task
+        began_at = now()
+        try:
+            while not task.done() and (sort.waiters or now() < sort.wanted_at + ABANDONED_S):
+                await asyncio.wait([task], timeout=CHECK_INTERVAL_S)
+            # The waiters raise the error of a sort. Without any, the retry sorts again and meets it too.
+            if task.done() and task.exception() is None and now() - began_at > QUICK_S:
+                await self._keep(task.result())
+        finally:
+            del self._sorts[key]
+
+    async def _keep(self, answer: Answer) -> None:
+        size = self._reusable_bytes(answer)
+        if size is not None and self._kept_bytes + size <= KEPT_BYTES_MAX:
+            self._kept_bytes += size
+            await asyncio.sleep(KEPT_S)
+            self._kept_bytes -= size

@@ -1,0 +1,52 @@
+"""Warns about a sort that succeeds, but will fail with more records or probably has a misspelled field."""
+
+from collections.abc import Sequence
+from functools import reduce
+from operator import and_
+
+from .....api._internal.wire.merge import NodeMatches
+from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ....statemachine.query_spec import Sorting
+from ...leader.sorting import share_of_limits
+from ..planning.sort_planning import AS_WRITTEN, PlannedSort
+
+WARNING_SHARE = 1 / 4
+"""Of either limit of a sort. It leaves the owner time to create the index."""
+
+
+def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
+    """The records of all leaders that count toward the limit."""
+    return sum([each.examined if sorting.index is None else each.sort_ties for each in answers])
+
+
+def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+    """The first page checks the field names, unless they come from a model, which sends `sort_fields`."""
+    checks_names = not (request.sort_fields or request.page_token)
+    return _limit_warnings(sort, answers) + (field_warnings(sort, answers) if checks_names else [])
+
+
+def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+    """The message has no varying number, so that Python shows it only once."""
+    sorting = sort.sorting
+    works = [each.sort_work for each in answers]
+    work = sum(works) if sorting.index is None else max(works, default=0)
+    if sort.refusal is None or share_of_limits(sorted_records(sorting, answers), work, sorting) < WARNING_SHARE:
+        return []
+    message = (
+        "this query is sorted in memory and has used at least a quarter of the sort limit. It will fail with more than "
+        f"{sorting.examined_max:,} records, or fewer large ones: {sort.refusal.message}"
+    )
+    return [message]
+
+
+def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+    """A field that an index has is spelled correctly."""
+    if not any(each.matches for each in answers):
+        return []
+    indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields
+    absent = reduce(and_, [each.absent_sort_fields for each in answers])
+    return [
+        f"no matching record has the sort field {field.path!r}, so it does not affect the order: check its spelling"
+        for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False))
+        if absent & (1 << place) and index == AS_WRITTEN and place >= indexed
+    ]

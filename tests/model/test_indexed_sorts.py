@@ -1,0 +1,86 @@
+"""A descending order uses the index of an optional field, and still returns the records without a value (P19)."""
+
+import random
+from datetime import UTC, date, datetime
+from functools import partial
+
+import pytest
+from model.cluster import client_of
+from model.test_planned_queries import by_pages, keys_of, store
+from pydantic import BaseModel, Field
+from support.virtual_time import virtual_time
+
+from ringhold import Index, Set
+from ringhold.node.gateway.leader import indexed_sorts
+
+pytestmark = pytest.mark.long
+
+VALUES = (None, None, "", "a", "a", "a\x00", False, 0, 0, 0, [], [1, 7], ["a", None], [[3], 11])
+
+
+def sweep(*values):
+    return pytest.param(*values, marks=pytest.mark.exhaustive)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "examined_max", "fields"),
+    [
+        (1, 2, ["a"]),
+        (1, 100, ["-a", "b"]),
+        sweep(3, 100, ["a"]),
+        sweep(3, 2, ["a", "b"]),
+        sweep(1, 100, ["a", "-b", "g"]),
+        sweep(3, 2, ["-a"]),
+    ],
+)
+@virtual_time
+async def test_pages_and_tokens_are_the_same_with_and_without_the_index(nodes, examined_max, fields, monkeypatch):
+    monkeypatch.setattr(indexed_sorts, "FEW_RECORDS", 1)
+    dice = random.Random(nodes)
+    documents = [{"a": a, "b": dice.choice(VALUES), "g": dice.randrange(2)} for a in VALUES] + [{}, {"b": 1}]
+    async with client_of(nodes, page_examined_max=examined_max) as client:
+        await store(client, {f"r/{number}": each for number, each in enumerate(documents)} | {"s/1": {"a": 1}})
+        await client.set("r/raw", "no JSON")
+        orders = ["-a"], ["-a", "-b"], ["-a", "b"]
+        queries = [partial(client.query, prefix="r/", order_by=order) for order in orders]
+        queries.append(partial(queries[0], {"g": 1}, allow_scan=True))
+        before = []
+        for query in queries:
+            await keys_of(begun := query(limit=2))
+            before.append((await keys_of(query()), begun.next_page_token))
+        not_null = await keys_of(queries[0]({"a": {"$ne": None}}, allow_scan=True))
+        await client.create_index("by_a", prefix="", fields=fields)
+        for query, (expected, token) in zip(queries, before, strict=True):
+            assert (await query(limit=1).explain()).index == "by_a"
+            assert await by_pages(query, 3) == (expected, expected)
+            assert await keys_of(query(page_token=token)) == await keys_of(query(offset=2)) == expected[2:]
+        assert await keys_of(queries[0]({"a": {"$ne": None}}, page_size=4)) == not_null
+        assert b"r/10" in not_null, "an empty array is not null, although it has no entry"
+
+
+class Note(BaseModel):
+    __indexes__ = tuple(Index(name, name) for name in ("created", "edited", "day", "stars"))
+
+    created: datetime | None = Field(default_factory=lambda: datetime.now(UTC))
+    edited: datetime | None = None
+    day: date | None = None
+    stars: int | None = 0
+
+
+@virtual_time
+async def test_a_collection_beyond_the_sort_limit_is_listed_newest_first():
+    async with client_of(3, sort_examined_max=4) as client:
+        notes = client.collection(Note, prefix="n/", key_type=int)
+        await notes.ensure_indexes()
+        times = {day: datetime(2026, 1, day, tzinfo=UTC) for day in range(7, 30)}
+        await notes.batch([Set(n, Note(created=at, edited=at, day=at.date(), stars=n)) for n, at in times.items()])
+        await notes.batch([Set(n, Note(created=None, stars=None)) for n in range(7)])
+        for name in Note.model_fields:
+            how = await notes.query(order_by=f"-{name}", limit=1).explain()
+            assert (how.index, how.sorted_by) == (name, ())
+            assert how.examined <= 9
+            assert await keys_of(notes.query(order_by=f"-{name}", page_size=13)) == [*range(29, -1, -1)]
+            not_none = partial(notes.query, {name: {"$ne": None}})
+            assert await keys_of(not_none(order_by=name)) == [*times]
+            assert await keys_of(not_none(order_by=f"-{name}", limit=2)) == [29, 28]
+            assert await not_none().count() == len(times)
