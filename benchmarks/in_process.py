@@ -44,6 +44,7 @@ from ringhold.node.peers.transport import (
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
+from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS
@@ -229,7 +230,7 @@ class NodeServer:
         access = AccessControl(
             rules=lambda: rules,
             are_rules_current=lambda: True,
-            cluster="",
+            authentication=Authentication(cluster=""),
             audit=lambda _event, /, **_figures: None,
             clock=clock,
         )

@@ -79,7 +79,7 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
     )
     dispatcher.report_to(RequestObserver(node))
     caller = Caller((), lambda: "ipv4:10.0.0.1:5000", nothing, bool)
-    client = part(_tracer=None, connections=part(start=Finish))
+    client = part(_tracer=None, _is_suspended=False, connections=part(start=Finish))
 
     def serve(call: Any, request: bytes) -> None:
         next(call(dispatcher, method, request, caller, 1.0).__await__(), None)

@@ -228,6 +228,10 @@ class NodeConfig(BaseModel):
     """Directory with the tokens of [the first users](../operate/security.md#users).
 
     The node creates them if the cluster has no users when it starts."""
+    owner_token_file: Annotated[Folder | None, Help(SECURITY, default="none")] = None
+    """File with a token that every client needs while there are no users.
+
+    [`Client.local`](../guide/local.md) sets it. The node must be the only one in its cluster, and serves no console."""
     insecure: Annotated[bool, Help(SECURITY)] = False
     """Serve other machines without TLS, or without users.
 
@@ -421,6 +425,8 @@ class NodeConfig(BaseModel):
         for seed, address in zip(self.seeds, addresses, strict=True):
             if addresses.count(address) > 1:
                 raise ConfigError("seeds", f"{seed} is given twice")
+        if self.owner_token_file and (self.seeds or self.processes != 1):
+            raise ConfigError("owner_token_file", "it protects only a single node: create users instead")
         self._check_reachable([host for host, _ in addresses])
         if (self.bootstrap_expect or 1) > 1 and not self.seeds:
             raise ConfigError(

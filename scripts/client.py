@@ -33,6 +33,7 @@ CLIENT_PHRASES = {
 }
 PHRASES = {
     SOURCE.name: CLIENT_PHRASES,
+    "sender.py": {"await asyncio.to_thread(self.lease.release)": "self.lease.release()"},
     "iterators.py": {NO_TRUTH: "return self._read_ahead()"},
     "transaction_queries.py": {NO_TRUTH: "return self.exists()"},
     "transactions.py": {

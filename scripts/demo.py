@@ -30,7 +30,8 @@ from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.cli.commands.dev import line_reporter, raise_if_failed
-from ringhold.node.cli.processes import LocalNode, NodeProcesses, finishes_before, local_nodes, stop_on_signals
+from ringhold.node.cli.processes import NodeProcesses, finishes_before, stop_on_signals
+from ringhold.node.local.children import LocalNode, local_nodes
 
 NODES = 3
 WIDTH = 100

@@ -30,7 +30,8 @@ from benchmarks.timeline import ClusterSample, Mark, Phase, Sample, Timeline
 from ringhold import AsyncClient, RingholdError, Set
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli.commands.dev import raise_if_failed
-from ringhold.node.cli.processes import LocalNode, NodeProcesses, finishes_before, local_nodes
+from ringhold.node.cli.processes import NodeProcesses, finishes_before
+from ringhold.node.local.children import LocalNode, local_nodes
 from ringhold.node.runtime.signals import stop_signals
 
 from .demo import WIDTH, PipeSafeConsole

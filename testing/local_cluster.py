@@ -2,32 +2,35 @@
 
 import os
 import shutil
-import socket
-import subprocess
 import tempfile
-import time
 import weakref
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
-from http.client import HTTPConnection, HTTPException
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
 from ..api._internal.host.system import IS_POSIX
 from ..api.errors import AccessDenied
-from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, local_nodes, serve_command
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
-from ..node.runtime.signals import exit_text
+from ..node.local.children import (
+    NEEDS_POSIX,
+    ChildNode,
+    LocalNode,
+    local_nodes,
+    reserved_port,
+    serve_command,
+    wait_for_start,
+)
 from ..ring.topology import HEAL_AFTER_S_DEFAULT
 
 if TYPE_CHECKING:
+    import socket
+
     from ..api.client import AsyncClient, Client, DeclaredIndex
 
 NODES_MAX = 9
 PARTITIONS = 4
 """More than one, so that keys are spread as in production. Few, because a start and a reset visit each."""
-POLL_INTERVAL_S = 0.01
-LOG_LINES_SHOWN = 20
 OWN_SETTINGS = ("name", "data_dir", "grpc", "http", "seeds", "bootstrap_expect", "cluster_secret_file")
 
 
@@ -63,10 +66,11 @@ class LocalCluster:
         self._settings = {"partitions": PARTITIONS, "replication_factor": min(nodes, 3), **(settings or {})}
         self._parent_dir = parent_dir
         self._nodes: list[LocalNode] = []
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._processes: dict[str, ChildNode] = {}
         self._reservations: list[socket.socket] = []
         self._folder: Path | None = None
         self._kept_indexes: Sequence[DeclaredIndex] = ()
+        self._replacements = 0
         if IS_POSIX:
             disown = weakref.WeakMethod(self._disown)
             os.register_at_fork(after_in_child=lambda: (method := disown()) and method())
@@ -114,7 +118,7 @@ class LocalCluster:
         On failure, cleans up and raises NodeNotReady.
         """
         if not IS_POSIX:
-            raise NodeNotReady("nodes need Linux or macOS. On Windows, use WSL")
+            raise NodeNotReady(NEEDS_POSIX)
         if self._nodes:
             raise ValueError("the cluster has been started already")
         with ExitStack() as on_failure:
@@ -139,8 +143,7 @@ class LocalCluster:
     def kill(self, name: str) -> None:
         """Kills a node as `kill -9` does, if it is running. Its data is kept."""
         if (process := self._processes.pop(self._node(name).name, None)) is not None:
-            with process:  # closes its stdin, and waits
-                process.kill()
+            process.kill()
 
     def restart(self, *names: str) -> None:
         """Restarts the named nodes, or all nodes, with their data and addresses, and waits until they are ready.
@@ -164,7 +167,9 @@ class LocalCluster:
         """
         if keep_indexes is not True:
             self._kept_indexes = keep_indexes or ()
-        ended = [name for name in self.names if name not in self._processes or self._processes[name].poll() is not None]
+        ended = [
+            name for name in self.names if name not in self._processes or self._processes[name].exit_code is not None
+        ]
         is_reusable = False
         # A node that was removed from its cluster does not start. Then the indexes of the last reset are kept.
         with suppress(AccessDenied, NodeNotReady):
@@ -175,6 +180,7 @@ class LocalCluster:
                     self._kept_indexes = client.list_indexes()
                 is_reusable = self._is_as_started(client)
         if not is_reusable:
+            self._replacements += 1
             for node in self._nodes:
                 self.kill(node.name)
                 shutil.rmtree(node.data_dir)
@@ -215,39 +221,17 @@ class LocalCluster:
         return serving == self.names and has_its_factor and heals and not access.users and not access.roles
 
     def _run(self, nodes: Sequence[LocalNode]) -> None:
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
-        environment["SSL_CERT_FILE"] = os.devnull  # or importing aiohttp reads all authorities twice, which takes 0.1 s
-        for name, value in self._settings.items():
-            environment[f"RINGHOLD_{name.upper().replace('.', '__')}"] = str(value)
         for node in nodes:
             node.data_dir.mkdir(exist_ok=True)
-            with log_file(node).open("ab") as log:
-                self._processes[node.name] = subprocess.Popen(  # noqa: S603 (our own interpreter)
-                    serve_command(node, self._nodes, node.data_dir.with_name(SECRET_FILE)),
-                    stdin=subprocess.PIPE,  # closed when this process ends for any reason, which stops the node
-                    stdout=log,
-                    stderr=log,
-                    process_group=0,  # Ctrl-C in a debugger must not reach it
-                    env=environment,
-                )
-        deadline, waiting = time.monotonic() + READY_TIMEOUT_S, list(nodes)
-        while waiting := [node for node in waiting if not is_ready(node)]:
-            for node in nodes:
-                if (code := self._processes[node.name].poll()) is not None:
-                    raise self._not_ready(node, exit_text(code))
-            if time.monotonic() > deadline:
-                raise self._not_ready(waiting[0], f"does not serve after {READY_TIMEOUT_S:.0f} s")
-            time.sleep(POLL_INTERVAL_S)
-
-    def _not_ready(self, node: LocalNode, what: str) -> NodeNotReady:
-        return NodeNotReady("\n".join([f"{node.name} {what}:", *self.log(node.name).splitlines()[-LOG_LINES_SHOWN:]]))
+            command = serve_command(node, self._nodes, node.data_dir.with_name(SECRET_FILE))
+            self._processes[node.name] = ChildNode(
+                node, command=command, settings=self._settings, log_file=log_file(node)
+            )
+        if failure := wait_for_start([self._processes[node.name] for node in nodes]):
+            raise NodeNotReady(failure)
 
     def _disown(self) -> None:
-        """In a forked child, which must neither keep the nodes alive by their pipes, nor end them when it ends."""
-        for process in self._processes.values():
-            assert process.stdin is not None
-            process.stdin.close()
-            process.poll()  # finds that it is no child of this process, and then does not warn that it is running
+        """In a forked child, which must not delete the data when it ends."""
         self._processes.clear()
         self._folder = None
 
@@ -269,27 +253,5 @@ def definition_of(index: "DeclaredIndex") -> dict[str, Any]:
     return {name: getattr(index, name) for name in ("name", "prefix", "fields", "unique", "filter", "rules")}
 
 
-def reserved_port() -> socket.socket:
-    """A socket that is bound and never listens. A node can listen on its port, but the system gives it to nobody else.
-
-    A port that is only free now could be taken before the node starts, or while it is down.
-    """
-    reservation = socket.socket()
-    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reservation.bind(("", 0))  # BSD lets another socket share the port only with a more specific address
-    return reservation
-
-
 def log_file(node: LocalNode) -> Path:
     return node.data_dir.with_suffix(".log")
-
-
-def is_ready(node: LocalNode) -> bool:
-    """Whether the node serves. It blocks, because a fixture may run inside an event loop."""
-    try:
-        with closing(HTTPConnection(node.http, timeout=PROBE_TIMEOUT_S)) as connection:
-            connection.request("GET", "/health/ready")
-            with connection.getresponse() as response:
-                return response.status == 200
-    except (OSError, HTTPException):
-        return False

@@ -24,6 +24,33 @@ OTHER_CLUSTER = ("RINGHOLD_CONTEXT", "RINGHOLD_TOKEN", "RINGHOLD_TLS_")
 SESSION_CLUSTER = "ringhold_session_cluster"
 
 
+class ClientRedirection:
+    """Sends clients without explicit endpoints to the test cluster, even if they already exist.
+
+    It lasts until a test without `ringhold_cluster` begins, so it covers wider fixtures and background threads too.
+    """
+
+    cluster: LocalCluster | None = None
+    is_wanted = False
+
+    def update(self) -> None:
+        if self.cluster is None:
+            return
+        from ..api.client._transport.redirects import REDIRECTS, Target
+
+        if not self.is_wanted:
+            REDIRECTS.point_at(None)
+            return
+        try:
+            endpoints = tuple(self.cluster.endpoints)
+        except ValueError:  # a project's own fixture has stopped this cluster, and is about to start the next
+            return
+        REDIRECTS.point_at(Target(endpoints, getattr(self.cluster, "_replacements", 0)))
+
+
+REDIRECTION = ClientRedirection()
+
+
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     parser.addini("ringhold_nodes", "the number of nodes of the fixture ringhold_cluster", default="1")
     parser.addini("ringhold_keep_indexes", "also keep the indexes that tests declare", type="bool", default=False)
@@ -40,6 +67,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     names = getattr(item, "fixturenames", [])
     if SESSION_CLUSTER in names:
         names.sort(key=lambda name: name != SESSION_CLUSTER)
+    REDIRECTION.is_wanted = {"ringhold_cluster", SESSION_CLUSTER}.issubset(names)
+    REDIRECTION.update()
+
+
+def pytest_unconfigure() -> None:
+    REDIRECTION.is_wanted = False
+    REDIRECTION.update()
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -48,6 +82,8 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Generator[Non
     outcome = yield
     if fixturedef.argname == SESSION_CLUSTER and outcome.excinfo is None:
         redirect_backends(outcome.get_result())
+        REDIRECTION.cluster = outcome.get_result()
+        REDIRECTION.update()
 
 
 @pytest.fixture(scope="session")
@@ -101,6 +137,12 @@ def ringhold_client(ringhold_cluster: LocalCluster) -> Iterator[Client]:
 
 
 def redirect_clients(cluster: LocalCluster, patch: pytest.MonkeyPatch) -> None:
+    from ..api.client._transport.redirects import REDIRECTS
+
+    REDIRECTION.cluster = cluster
+    REDIRECTION.is_wanted = True
+    REDIRECTION.update()
+    patch.setattr(REDIRECTS, "trusts_environment", True)
     for name in [name for name in os.environ if name.startswith(OTHER_CLUSTER)]:
         patch.delenv(name)
     patch.setenv("RINGHOLD_ENDPOINTS", ",".join(cluster.endpoints))

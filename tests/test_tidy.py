@@ -211,7 +211,7 @@ IN_PRODUCT = [
             "api/bulk/",
             "api/client/",
             "integrations/limits.py",  # limits counts by the wall clock
-            "testing/",
+            "node/local/",
             "node/server/grpc/completion_queue.py",
         ),
     ),
@@ -374,7 +374,8 @@ def private_client_members_in(tree: ast.Module) -> list[str]:
 def test_the_client_class_is_only_a_facade() -> None:
     """Other modules use its public methods, or the sender below it."""
     found = {name_of(path): used for path, tree in trees(PRODUCT) if (used := private_client_members_in(tree))}
-    assert found == {f"api/client/{form}/sender.py": ["client._sender"] for form in ("_async", "_blocking")}
+    assert {Path(name).name for name in found} == {"sender.py", "redirects.py"}
+    assert set(chain(*found.values())) == {"client._sender"}
 
 
 def test_connections_are_opened_without_proxies() -> None:

@@ -101,7 +101,6 @@ def add_to_client(name: str) -> None:
             add_keywords(kind, method, timeout_s="timeout")
         add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
         add_methods(kind, indexes="index_sizes")
-        add_member(kind, "_transaction_turns", property(lambda client: sender_of(client).transaction_turns))
         adapt_subclasses(kind)
     for reader in (Client, AsyncClient, View, AsyncView):
         add_methods(reader, index_definitions="list_indexes")
@@ -167,6 +166,9 @@ def add_admin_methods(client_class: type, admin_class: type) -> None:
 
 
 def add_internals() -> None:
+    clients: tuple[Any, ...] = (Client, AsyncClient)
+    for client_class in clients:
+        client_class._transaction_turns = property(lambda client: sender_of(client).transaction_turns)
     for kinds, names in INTERNALS.items():
         for kind, old in product(kinds, names):
             member = getattr(kind, f"_{old}")

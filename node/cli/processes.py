@@ -1,27 +1,21 @@
-"""Starts, watches and stops several node processes on this machine. For `ringhold dev`, the demos and `testing`."""
+"""Starts, watches and stops several node processes on this machine. For `ringhold dev` and the demos."""
 
 import asyncio
 import os
 import signal
 import socket
-import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import closing
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Self, TypeAlias
 
 from ...api._internal.host.durability import make_folder
 from ...api._internal.wire.addresses import parse_address
 from ...api.cli.errors import CommandFailed
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
+from ..local.children import PROBE_TIMEOUT_S, READY_TIMEOUT_S, STOP_TIMEOUT_S, LocalNode, serve_command
 from ..runtime.signals import exit_text, stop_signals
 
-HOST = "127.0.0.1"
-READY_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.05
-PROBE_TIMEOUT_S = 1.0
 KILL_DELAY_S = 1.0  # a terminal and a wrapper (make, timeout) may deliver the same Ctrl-C twice
 READ_BYTES = 64 * 1024
 LINE_BYTES_MAX = 1024 * 1024
@@ -33,40 +27,6 @@ CLEAN_EXIT_CODES = (0, -signal.SIGTERM)  # killed by SIGTERM before it had insta
 
 ReportLine: TypeAlias = Callable[[str, str], None]
 """Called with the name of a node and a line of its output, or a line about it."""
-
-
-@dataclass(frozen=True, slots=True)
-class LocalNode:
-    """Name, listening addresses and data folder of a node to run."""
-
-    name: str
-    grpc: str
-    http: str
-    data_dir: Path
-
-
-def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
-    """Nodes named node-1, node-2, …. Each gets the next two ports and its own folder.
-
-    >>> local_nodes(Path("d"), [5001, 5002])
-    [LocalNode(name='node-1', grpc='127.0.0.1:5001', http='127.0.0.1:5002', data_dir=PosixPath('d/node-1'))]
-    """
-    pairs = enumerate(zip(ports[::2], ports[1::2], strict=True), 1)
-    return [
-        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", folder / f"node-{n}") for n, (grpc, http) in pairs
-    ]
-
-
-def serve_command(node: LocalNode, nodes: Sequence[LocalNode], secret_file: Path) -> list[str]:
-    """The command of one of `nodes`, which form a cluster. The node stops when its stdin closes."""
-    command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
-    command += ["--data-dir", str(node.data_dir), "--grpc", node.grpc, "--http", node.http]
-    # The settings that it inherits may name other addresses, as those of the image do.
-    command += ["--advertise-grpc", node.grpc, "--advertise-http", node.http]
-    command += ["--cluster-secret-file", str(secret_file)]
-    if len(nodes) > 1:
-        command += ["--seeds", ",".join(each.http for each in nodes), "--bootstrap-expect", str(len(nodes))]
-    return command
 
 
 class NodeProcesses:

@@ -24,6 +24,7 @@ from ..shutdown.shutdown import (
 from ..storage.checksums import Damaged
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
+from .owner_token import check_is_only_node
 from .pod import start_pod_upkeep, with_zone
 from .servers import BoundPorts, bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
@@ -103,6 +104,8 @@ async def run_once(
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
+        if config.owner_token_file:
+            check_is_only_node(opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())

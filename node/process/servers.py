@@ -19,6 +19,7 @@ from ..peers.exchange import RequestServer
 from ..peers.network_transport import NetworkTransport
 from ..runtime.clock import BootClock
 from ..server.access.access_control import AccessControl
+from ..server.access.authentication import Authentication
 from ..server.console.context import ConsoleContext
 from ..server.console.front import ConsoleFront
 from ..server.direct.front import DirectFront
@@ -36,6 +37,7 @@ from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
 from ..storage.engine import Engine
 from ..tls.node_tls import NodeTls
+from .owner_token import read_owner_token_hash
 from .startup import StartupError
 from .supervisor_link import SupervisorLink
 from .traces import observer_of
@@ -107,10 +109,11 @@ def bind_grpc(server: grpc.aio.Server, address: str, tls: NodeTls | None) -> Non
 
 
 def access_control(node: RunningNode, config: NodeConfig) -> AccessControl:
+    owner_token_hash = read_owner_token_hash(config.owner_token_file) if config.owner_token_file else None
     access = AccessControl(
         rules=lambda: node.access_rules,
         are_rules_current=node.topology_contact.are_rules_current,
-        cluster=node.settings.cluster,
+        authentication=Authentication(cluster=node.settings.cluster, owner_token_hash=owner_token_hash),
         audit=event_log(get_logger("audit").info),
         needs_users=config.needs_users,
         clock=BootClock(),
@@ -155,7 +158,7 @@ def rest_and_console(
         browsers=browsers,
         needs_certificate=config.tls_client_auth,
     )
-    if not config.console:
+    if not config.console or config.owner_token_file:  # only users can sign in
         return rest.handle
     context = ConsoleContext(
         dispatcher=dispatcher,

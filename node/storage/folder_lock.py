@@ -16,6 +16,10 @@ class FolderError(Exception):
     """The data folder can't be used; the message names the folder and the reason."""
 
 
+class FolderInUse(FolderError):
+    """Another process has locked the folder."""
+
+
 class FolderLock:
     """Creates a folder if it is missing, and locks it for this process until `release`.
 
@@ -40,7 +44,7 @@ class FolderLock:
         except BlockingIOError as error:
             holder = self._holder()
             self.release()
-            raise FolderError(f"the data directory {self._folder} is in use by {holder}") from error
+            raise FolderInUse(f"the data directory {self._folder} is in use by {holder}") from error
         except OSError as error:
             self.release()
             raise folder_error(self._folder, error) from error

@@ -57,11 +57,16 @@ PAGES = (
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_the_guide_prints_what_it_says(
-    page: Path, shared_three: Sequence[NodeProcess], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    page: Path,
+    tmp_path: Path,
+    shared_three: Sequence[NodeProcess],
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each of its programs runs, and each `print` is followed by its output as a comment."""
     monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
-    programs = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
+    markdown = page.read_text().replace('Client.local("./', f'Client.local("{tmp_path}/')
+    programs = re.findall(r"^```python\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE)
     assert programs
     for program in programs:
         exec(program.replace("127.0.0.1:50051", shared_three[0].grpc), {})

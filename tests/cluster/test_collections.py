@@ -80,6 +80,7 @@ def test_a_collection_has_the_methods_of_the_client():
         "collection",
         "counter",
         "election",
+        "local",
         "lock",
         "mapping",
         "namespace",

@@ -18,7 +18,9 @@ from ringhold.testing import LocalCluster, NodeNotReady
 pytestmark = pytest.mark.long
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "testing.md"
-WITH_FIXTURES, WITHOUT_PYTEST = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
+WITH_FIXTURES, FASTAPI_APP, FASTAPI_TESTS, WITHOUT_PYTEST = re.findall(
+    r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE
+)
 PLUGIN = ("--disable-plugin-autoload", "-p", "ringhold.testing.pytest_plugin", "-W", "error")
 
 AFTER_THE_GUIDE = """
@@ -69,6 +71,49 @@ def test_it(ringhold_cluster, turn):
         assert client.increment("key") == 1
 """
 
+WITH_MODULE_CLIENTS = """
+import asyncio, dataclasses, os, pytest
+from ringhold import AsyncClient, Client, Index
+
+@dataclasses.dataclass
+class Show:
+    __indexes__ = (Index("by_title", "title"),)
+    title: str
+
+connected, unused, by_url, closed = Client(), Client(), Client("ringhold://"), Client()
+asynchronous, explicit = AsyncClient(), Client(os.environ["RINGHOLD_ENDPOINTS"])
+shows, view, admin = connected.collection(Show, prefix="show/"), unused.namespace("own/"), connected.admin
+connected.set("own/n", "100")
+assert asyncio.run(asynchronous.exists("own/n"))
+closed.close()
+
+@pytest.fixture(scope="module")
+def wider():
+    shows.ensure_indexes()
+    with Client() as client:
+        assert not client.exists("own/n")
+        yield client
+
+def test_redirected(wider, ringhold_client):
+    numbers = [each.increment("own/n") for each in (connected, by_url, wider, ringhold_client)]
+    assert [*numbers, view.increment("n"), asyncio.run(asynchronous.increment("own/n"))] == [1, 2, 3, 4, 5, 6]
+    shows.set("a", Show("Faust"))
+    assert shows.query({"title": "Faust"}).count() == ringhold_client.count(prefix="show/") == 1
+    assert explicit.get("own/n").value == b"100"
+    with pytest.raises(ValueError, match="created before the test"):
+        admin.set_quota("own/", 0)
+    with pytest.raises(ValueError, match="closed"):
+        closed.get("own/n")
+    connected.admin.set_replication_factor(3)
+
+def test_in_a_replaced_cluster(ringhold_cluster):
+    assert connected.increment("own/n") == 1
+
+def test_without_the_fixture():
+    assert connected.get("own/n").value == b"100"
+    assert admin.topology().cluster_id == explicit.admin.topology().cluster_id
+"""
+
 KILLED_WITH_A_FORK = """
 import os, sys
 from ringhold.testing import LocalCluster
@@ -91,6 +136,14 @@ def test_the_fixtures(pytester, monkeypatch):
     monkeypatch.setenv("RINGHOLD_NO_SETTING", "1")
     pytester.makepyfile(WITH_FIXTURES + AFTER_THE_GUIDE)
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
+
+
+def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_client):
+    """Our own fixture stands for that cluster. The FastAPI recipe also has a module-level client."""
+    pytester.makepyfile(app=FASTAPI_APP, test_app=FASTAPI_TESTS, test_clients=WITH_MODULE_CLIENTS)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=5)
+    assert [(each.key, each.value) for each in ringhold_client.scan()] == [(b"own/n", b"100")]
+    assert ringhold_client.list_indexes() == []
 
 
 def test_the_indexes_of_wider_fixtures_stay(pytester):

@@ -15,6 +15,7 @@ from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
+from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
@@ -53,7 +54,7 @@ def dispatcher_of(handlers: Mapping[Method, Any], **given: Any) -> Dispatcher:
     access = AccessControl(
         rules=given.pop("rules", lambda: NO_ACCESS_RULES),
         are_rules_current=given.pop("are_rules_current", lambda: True),
-        cluster="c",
+        authentication=Authentication(cluster="c"),
         audit=given.pop("audit", lambda *_, **__: None),
         clock=clock,
     )

@@ -1,9 +1,10 @@
 # Written by `make client` from _async/client.py: change that module instead.
 """The client that programs create. See docs/reference/python.md."""
 
-import random
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
 from functools import partial
+from os import PathLike
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
 
@@ -38,7 +39,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.client_core import ClientCore, query_pages_module
+from .._core.client_core import query_pages_module
 from .._core.config import ClientConfig
 from .._core.declared_indexes import (
     MAY_BE_BUILDING,
@@ -61,8 +62,8 @@ from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .._core.wire import WatchedValue
 from .._transport.channels import now_s
 from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
-from .._transport.tls import ClientTls, Tls
-from .._transport.tokens import TokenSupply
+from .._transport.redirects import REDIRECTS
+from .._transport.tls import Tls
 from ..operations import (
     Bounds,
     Consistency,
@@ -103,7 +104,6 @@ from ..results import (
     WithPrevious,
 )
 from .admin import Admin
-from .connections import BlockingConnections
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .paging import (
@@ -178,15 +178,41 @@ class Client:
         timeout: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> None:
+        asks_environment = endpoints is None or (isinstance(endpoints, str) and endpoints.rstrip("/?") == "ringhold:")
         if endpoints is None or (isinstance(endpoints, str) and endpoints.startswith(URL_SCHEME)):
             settings = environment_settings() if endpoints is None else url_settings(endpoints)
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
-        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
-        core = ClientCore(endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom())
-        connections = BlockingConnections(
-            config=core.config, routing=core.routing, tls=ClientTls.load(tls), tokens=tokens
-        )
-        self._sender = Sender(core, connections)
+        self._sender = Sender(endpoints, tls=tls, token=token, timeout=timeout, config=config)
+        if asks_environment:
+            REDIRECTS.add(self)
+
+    @classmethod
+    def local(
+        cls,
+        path: str | PathLike[str],
+        *,
+        token: str | Callable[[], str] | None = None,
+        timeout: Duration = 10.0,
+        config: ClientConfig | None = None,
+    ) -> Self:
+        """Returns a client that keeps its data in the directory `path`, with no server to run. See docs/guide/local.md.
+
+        The call creates the directory if needed, starts a private node as a child process, and blocks until it serves.
+        The clients of one process share that node, which stops when the last one is closed or the process ends.
+        `token` is needed only if you have created users.
+
+        Raises RuntimeError if another process has the directory open, or if it contains unrelated files or belongs to
+        a cluster of several nodes. With only `ringhold-client` installed, it raises ModuleNotFoundError.
+        """
+        from ....node.local.directory import DIRECTORIES
+
+        lease = DIRECTORIES.lease(path)
+        with ExitStack() as on_failure:
+            on_failure.callback(lease.release)
+            opened = cls(lease.endpoint, token=token or lease.token, timeout=timeout, config=config)
+            opened._sender.lease = lease
+            on_failure.pop_all()
+        return opened
 
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self._sender.core.endpoints)}: {self._sender.connections}>"
@@ -225,7 +251,7 @@ class Client:
 
         Later calls, and readers of open watches, get ValueError. A forked process closes only its own connections.
         """
-        self._sender.connections.close()
+        self._sender.close()
 
     @overload
     def get(
@@ -1179,11 +1205,12 @@ class Client:
             raise wrong_type("token", "bytes", token)
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
         has_present = check_bool("with_present", with_present) and not token
+        sender = self._sender  # the watch stays with it if a test redirects the client
         watch = Watch[bytes](
             request=request,
             token=token or b"",
-            connections=self._sender.connections,
-            run_stream=lambda: self._sender.run(self._sender.core.watch_stream(self._sender.connections.watches)),
+            connections=sender.connections,
+            run_stream=lambda: sender.run(sender.core.watch_stream(sender.connections.watches)),
             timeout_s=self._sender.core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,
         )._started()

@@ -36,7 +36,7 @@ from .paging import index_listing
 from .probes import warn_of_missing_unique, warn_of_other_keys
 from .queries import Send
 from .run import Result
-from .sender import sender_of
+from .sender import Sender, sender_of
 
 if TYPE_CHECKING:
     from .client import Client
@@ -64,12 +64,16 @@ class CollectionIndexes:
 
     def __init__(self, *, client: "Client", keys: CollectionKeys, index_prefix: str) -> None:
         self._client = client
-        self._sender = sender_of(client)
         self._keys = keys
         self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
         self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
         self._known_to_exist: set[ModelIndex] = set()
         self._trusts_keys = False
+
+    @property
+    def _sender(self) -> Sender:
+        """Not stored, because a test may redirect the client."""
+        return sender_of(self._client)
 
     def named(self, name: str) -> ModelIndex:
         if check_str("name", name) not in self._indexes:

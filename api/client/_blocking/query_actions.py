@@ -10,7 +10,7 @@ from ..operations import EDIT_NAMES, Patch
 from ..results import Record
 from .paging import delete_pages
 from .query_warnings import explain_order
-from .sender import sender_of
+from .sender import Sender, sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
@@ -46,9 +46,13 @@ class StoredActions:
 
     def __init__(self, *, client: "Client", criteria: Criteria, timeout_s: float) -> None:
         self._client = client
-        self._sender = sender_of(client)
         self._criteria = criteria
         self._timeout_s = timeout_s
+
+    @property
+    def _sender(self) -> Sender:
+        """Not stored, because a test may redirect the client."""
+        return sender_of(self._client)
 
     def within(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> None:
         """From now on reports keys and records as a view does."""

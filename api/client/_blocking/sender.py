@@ -1,19 +1,21 @@
 # Written by `make client` from _async/sender.py: change that module instead.
 """Sends the calls of one client, and holds the state that its views, collections and transactions share."""
 
+import random
 import time
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..._internal.arguments import Duration
-from ...errors import (
-    RingholdError,
-)
+from ...errors import RingholdError
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore, find_tracer
-from .._core.declared_indexes import (
-    RecentIndexes,
-)
+from .._core.config import ClientConfig
+from .._core.declared_indexes import RecentIndexes
+from .._transport.redirects import Target
+from .._transport.tls import ClientTls, Tls
+from .._transport.tokens import TokenSupply
 from .connections import LANES_WITH_WINDOW, BlockingConnections
 from .flow import run_in_flow
 from .run import Result
@@ -23,12 +25,47 @@ if TYPE_CHECKING:
     from .turns import Turn, Turns
 
 
+SUSPENDED = (
+    "this object was created before the test, and would bypass the `ringhold_cluster` fixture: "
+    "get it from the client again"
+)
+
+
+class NodeLease(Protocol):
+    """Keeps the node of a local directory running."""
+
+    def release(self) -> None:
+        """Blocks until the node has stopped, unless other clients use it."""
+
+    def explain(self, error: Exception) -> None:
+        """Adds a note to the error of a call if the node has ended."""
+
+
 class Sender:
     """`core` creates calls, and `run` carries them out over the `connections`."""
 
-    def __init__(self, core: ClientCore, connections: BlockingConnections) -> None:
-        self.core = core
-        self.connections = connections
+    def __init__(
+        self,
+        endpoints: Sequence[str] | str,
+        *,
+        tls: Tls | bool,
+        token: str | Callable[[], str] | None,
+        timeout: Duration,
+        config: ClientConfig | None,
+    ) -> None:
+        self._token = token
+        token, tokens = (None, TokenSupply(token)) if callable(token) else (token, None)
+        self.core = ClientCore(
+            endpoints=endpoints, token=token, timeout=timeout, config=config, rng=random.SystemRandom()
+        )
+        self.connections = BlockingConnections(
+            config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
+        )
+        self.lease: NodeLease | None = None
+        self._is_closed = False
+        self._is_suspended = False
+        self._target: Target | None = None
+        self._original: Sender | None = None
         self._tracer = find_tracer()
         self._turn_queue: dict[Turn, None] = {}
 
@@ -52,6 +89,31 @@ class Sender:
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
         return Turns(queue=self._turn_queue, core=self.core, run=self.run)
 
+    def close(self) -> None:
+        self._is_closed = True
+        try:
+            self.connections.close()
+            if self._original is not None:
+                self._original.close()
+        finally:
+            if self.lease is not None:
+                self.lease.release()
+
+    def redirected(self, target: Target | None) -> "Sender":
+        """The sender to use for a test cluster, or the original one for None. That one refuses calls in between."""
+        if self._is_closed or target == self._target:
+            return self
+        original = self._original or self
+        core = original.core
+        original._is_suspended = target is not None and target.endpoints != tuple(core.endpoints)
+        if target is None:
+            return original
+        timeout_s = core.call_timeout_s(None)
+        sender = Sender(target.endpoints, tls=False, token=self._token, timeout=timeout_s, config=core.config)
+        sender._target = target
+        sender._original = original
+        return sender
+
     def bulk_read(self, request: Any, timeout: Duration | None) -> Any:
         """Sends a request that any node can answer and that is safe to repeat, and returns the response."""
         return self.run(self.core.bulk_read(request, timeout))
@@ -66,6 +128,8 @@ class Sender:
         if self._tracer is not None and self._tracer.needs_span(call):
             with self._tracer.span_of(call) as traced:
                 return self.run(traced)
+        if self._is_suspended:
+            raise ValueError(SUSPENDED)
         connections = self.connections
         if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
             return run_in_flow(connections.traffic, call, self.run)
@@ -76,6 +140,8 @@ class Sender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
+                if self.lease is not None:
+                    self.lease.explain(effect.error)
                 raise effect.error
             elif isinstance(effect, SendAll):
                 event = AllEnded(connections.send_all(effect.sends))

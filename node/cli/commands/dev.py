@@ -16,7 +16,8 @@ from ....api.cli.errors import CommandFailed, ExitCode, UsageError, cannot_read,
 from ....api.cli.output import count_text
 
 if TYPE_CHECKING:
-    from ..processes import LocalNode, ReportLine
+    from ...local.children import LocalNode
+    from ..processes import ReportLine
 
 COLOURS = (36, 33, 35, 32, 34, 31)  # ANSI colour codes, one per node
 
@@ -55,7 +56,7 @@ def dev(
         raise UsageError(f"from port {base_port} on, the nodes need ports above 65535")
     import asyncio
 
-    from ..processes import local_nodes
+    from ...local.children import local_nodes
 
     with data_folder(data_dir, nodes) as folder:
         raise typer.Exit(asyncio.run(run_dev(local_nodes(folder, range(base_port, base_port + 2 * nodes)))))

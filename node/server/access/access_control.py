@@ -42,8 +42,7 @@ RULES_OUTDATED = (
 class AccessControl:
     """Checks requests against the current access rules.
 
-    `cluster` is the name of the cluster, for which the certificates of its users were issued. `audit` logs
-    administrative requests, and refused ones at a limited rate. It never gets values or tokens.
+    `audit` logs administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
     If `are_rules_current` returns False, a right may have been revoked in the meantime. Then only
     diagnostic methods are served.
@@ -56,7 +55,7 @@ class AccessControl:
         *,
         rules: Callable[[], AccessRules],
         are_rules_current: Callable[[], bool],
-        cluster: str,
+        authentication: Authentication,
         audit: EventLog,
         clock: Clock,
         needs_users: bool = False,
@@ -67,7 +66,7 @@ class AccessControl:
         self._rules = rules
         self.rate_limits = RateLimits(rules=rules, clock=clock)
         self._needs_users = needs_users
-        self._authentication = Authentication(cluster=cluster)
+        self._authentication = authentication
         self._audit = audit
         self._clock = clock
         self._refusals = LogRateLimit()
@@ -84,6 +83,8 @@ class AccessControl:
                 raise error_for(Reason.RULES_OUTDATED, RULES_OUTDATED)
             rules = self._rules()
             if not rules.users:
+                if self._authentication.owner_token_hash and rules is not caller.rules:
+                    self._authentication.check_owner(caller)
                 caller.permissions, caller.rules = None, rules
                 if method.can_create_users and not is_from_this_machine(caller.address()):
                     raise error_for(Reason.NOT_LOCAL, FIRST_USER_IS_LOCAL)

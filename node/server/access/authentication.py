@@ -16,8 +16,12 @@ CREDENTIALS_MAX = 10_000
 class Authentication:
     """Knows the tokens of the latest rules. `cluster` is the name for which the certificates of users were issued."""
 
-    def __init__(self, *, cluster: str, now_ms: Callable[[], int] = wall_clock_ms) -> None:
+    def __init__(
+        self, *, cluster: str, owner_token_hash: bytes | None = None, now_ms: Callable[[], int] = wall_clock_ms
+    ) -> None:
         self._cluster = cluster
+        self.owner_token_hash = owner_token_hash
+        """If it is set, a node without users serves only callers with this token."""
         self._now_ms = now_ms
         self._indexed = AccessRules()
         self._permissions: Mapping[str, Permissions] = {}
@@ -51,12 +55,20 @@ class Authentication:
             expires_at_ms, permissions = 0, self._permissions[owner.name]
         caller.permissions, caller.rules, caller.expires_at_ms = permissions, rules, expires_at_ms
 
+    def check_owner(self, caller: Caller) -> None:
+        """Raises AccessDenied (UNAUTHENTICATED) unless the caller has the owner's token."""
+        header = next((value for name, value in caller.headers if name == "authorization"), None)
+        if header is None or token_hash(header) != self.owner_token_hash:
+            raise unauthenticated("this node has no users, and serves only the owner of its directory")
+
     def has_expired(self, caller: Caller) -> bool:
         return 0 < caller.expires_at_ms <= self._now_ms()
 
     def _find_token(self, header: str | bytes) -> tuple[int, Permissions]:
         """The expiry and the user of the token in a header. Raises AccessDenied (UNAUTHENTICATED)."""
         token = self._tokens.get(token_hash(header))
+        if token is None and token_hash(header) == self.owner_token_hash:
+            raise unauthenticated("this directory has users: pass the token of one, as in Client.local(path, token=…)")
         if token is None:
             raise unauthenticated("the token is not valid: it was revoked, or belongs to another cluster")
         expires_at_ms, user = token

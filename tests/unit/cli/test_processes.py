@@ -17,9 +17,9 @@ from ringhold.node.cli.processes import (
     exit_text,
     finishes_before,
     is_ready,
-    local_nodes,
     read_lines,
 )
+from ringhold.node.local.children import local_nodes
 
 
 def node(folder: Path, grpc: int, http: int) -> LocalNode:

@@ -93,7 +93,7 @@ def access_control(
     return AccessControl(
         rules=lambda: rules,
         are_rules_current=lambda: are_rules_current,
-        cluster="c",
+        authentication=Authentication(cluster="c"),
         audit=audit,
         needs_users=needs_users,
         clock=BootClock(),

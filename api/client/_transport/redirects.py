@@ -1,0 +1,38 @@
+"""Lets the pytest plugin send all clients without explicit endpoints to its cluster. See docs/guide/testing.md."""
+
+from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
+
+
+class Target(NamedTuple):
+    """A test cluster. `replacements` tells successive clusters at the same addresses apart."""
+
+    endpoints: tuple[str, ...]
+    replacements: int
+
+
+class Redirects:
+    """Tracks the clients that were configured by the environment. Each gets another sender while there is a target."""
+
+    def __init__(self) -> None:
+        self._clients: WeakValueDictionary[int, Any] = WeakValueDictionary()  # a subclass may not be hashable
+        self._target: Target | None = None
+        self.trusts_environment = False
+        """True once the plugin has set the variables for a test, which may then change them on purpose."""
+
+    def add(self, client: Any) -> None:
+        self._clients[id(client)] = client
+        if self._target is None:
+            return
+        if not self.trusts_environment or tuple(client._sender.core.endpoints) == self._target.endpoints:
+            client._sender = client._sender.redirected(self._target)
+
+    def point_at(self, target: Target | None) -> None:
+        """None returns each client to its own cluster."""
+        self._target = target
+        for reference in self._clients.valuerefs():
+            if (client := reference()) is not None:
+                client._sender = client._sender.redirected(target)
+
+
+REDIRECTS = Redirects()
