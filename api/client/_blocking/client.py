@@ -666,16 +666,18 @@ class Client:
     def batch(
         self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
     ) -> list[OperationResult]:
-        """Executes up to 1,000 operations, not atomically, and returns their results in the same order.
+        """Executes any number of operations, not atomically, and returns their results in the same order.
 
         A Get returns a Record, an Increment returns the new number, and other writes return a version. A failed
         operation returns its error. The call itself raises an error only if no operation was applied.
 
         Writes to the same key are applied in order, unless they have their own `request_id`. A Get may or may not see
         the batch's writes.
+
+        A long list is sent in chunks of up to 1,000 operations and 3 MiB, and `timeout` applies to each. If a temporary
+        error outlasts that, the later chunks are not sent, and their operations return errors that are safe to retry.
         """
-        batch = self._sender.core.batch(operations, request_id, timeout)
-        return batch.results(self._sender.connections.run_all(batch.calls, self._sender.outcome_of))
+        return self._sender.batch(operations, request_id, timeout)
 
     @overload
     def find(

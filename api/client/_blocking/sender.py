@@ -3,7 +3,7 @@
 
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -13,9 +13,11 @@ from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, Sl
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
+from .._core.retry_groups import OperationResult
 from .._transport.redirects import Target
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
+from ..operations import Operation
 from .connections import LANES_WITH_WINDOW, BlockingConnections
 from .flow import run_in_flow
 from .run import Result
@@ -117,6 +119,20 @@ class Sender:
     def bulk_read(self, request: Any, timeout: Duration | None) -> Any:
         """Sends a request that any node can answer and that is safe to repeat, and returns the response."""
         return self.run(self.core.bulk_read(request, timeout))
+
+    def batch(
+        self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None
+    ) -> list[OperationResult]:
+        """Checks all operations before it sends the first."""
+        whole = self.core.batch(operations, request_id, timeout)
+        if whole.surely_fits:
+            return whole.results(self.connections.run_all(whole.calls, self.outcome_of))
+        from .._core.long_batch import LongBatch
+
+        batch = LongBatch(whole, request_id)
+        for chunk in batch.chunks():
+            batch.record(chunk, self.connections.run_all(chunk.calls, self.outcome_of))
+        return batch.results
 
     def outcome_of(self, call: Call[Result]) -> Result | RingholdError:
         try:

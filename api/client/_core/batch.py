@@ -20,6 +20,7 @@ class BatchCall(Call[list[OperationResult]]):
     """Returns one result for each operation, in their order. Fails as a whole only if nothing was applied.
 
     `partitions` are those of the operations. If None, they are computed when the topology is known.
+    `encoded` are their messages if they have been encoded before, which uses up an iterator of index values.
     """
 
     def __init__(
@@ -29,10 +30,16 @@ class BatchCall(Call[list[OperationResult]]):
         operations: Sequence[Operation],
         request_id: bytes,
         partitions: Sequence[int | None] | None = None,
+        encoded: Sequence[kv_pb2.Operation] = (),
     ) -> None:
         self._operations = operations
         self._request = kv_pb2.BatchRequest(request_id=request_id)
-        self._requests = [add_operation(self._request, operation) for operation in operations]
+        if not encoded:
+            self._requests = [add_operation(self._request, operation) for operation in operations]
+        else:
+            self._request.operations.extend(encoded)
+            kinds = [OPERATION_KINDS[operation._request_type] for operation in operations]
+            self._requests = [getattr(each, kind) for each, kind in zip(self._request.operations, kinds, strict=True)]
         self._keys = [request.key for request in self._requests]
         super().__init__(context, self._keys[0] if self._keys else None, timeout_s)
         self._attempt_timeout_s = context.config.bulk_attempt_timeout_s
@@ -47,6 +54,10 @@ class BatchCall(Call[list[OperationResult]]):
     def size_bytes(self) -> int:
         """The size of the request."""
         return self._request.ByteSize()
+
+    @property
+    def encoded(self) -> Sequence[kv_pb2.Operation]:
+        return self._request.operations
 
     def start(self, now: float) -> Effect[list[OperationResult]]:
         return super().start(now) if self._requests else Finish([])

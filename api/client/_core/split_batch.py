@@ -9,6 +9,7 @@ from ....ring.hashing import partition_of
 from ..._internal.arguments import to_bytes
 from ...errors import RingholdError
 from ...limits import Limits
+from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Operation
 from .batch import BatchCall
 from .calls import CallContext
@@ -18,30 +19,65 @@ SPLIT_OPERATIONS_MIN = 20
 """Smaller batches are sent whole: more calls would cost more than they save."""
 
 NODE_LIMITS = Limits()
-"""A larger batch is sent whole, so that whether a node refuses it does not depend on the number of leaders."""
+"""A larger batch has one call, so that whether a node refuses it does not depend on the number of leaders."""
 
 
 class SplitBatch:
-    """`calls` must run side by side. `results` combines their outcomes."""
+    """`calls` must run side by side. `results` combines their outcomes. See BatchCall for `encoded`."""
 
     def __init__(
-        self, *, context: CallContext, timeout_s: float, operations: Sequence[Operation], request_id: bytes
+        self,
+        *,
+        context: CallContext,
+        timeout_s: float,
+        operations: Sequence[Operation],
+        request_id: bytes,
+        encoded: Sequence[kv_pb2.Operation] = (),
     ) -> None:
+        self.operations = operations
+        self.request_id = request_id
+        self._context = context
+        self._timeout_s = timeout_s
         self._count = len(operations)
         self._parts: list[Sequence[int]] = []
         self.calls: list[BatchCall] = []
         # Release 21e0793 places keys differently, and a batch with a part that it lacks is refused as a whole.
         may_split = context.routing.partition_count and not context.routing.is_first_release
         if may_split and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
-            self._split(context, timeout_s, operations, request_id)
-        if not self.calls or sum(call.size_bytes for call in self.calls) > NODE_LIMITS.batch_bytes_max:
-            self._parts = [range(self._count)]
-            self.calls = [BatchCall(context, timeout_s, operations, request_id)]
+            self._split(encoded)
+            self._size_bytes = sum(call.size_bytes for call in self.calls)
+            if self._size_bytes <= NODE_LIMITS.batch_bytes_max:
+                return
+            encoded = self.encoded()
+        self._parts = [range(self._count)]
+        self.calls = [BatchCall(context, timeout_s, operations, request_id, encoded=encoded)]
+        self._size_bytes = self.calls[0].size_bytes if self._count <= NODE_LIMITS.batch_operations_max else 0
 
-    def _split(
-        self, context: CallContext, timeout_s: float, operations: Sequence[Operation], request_id: bytes
-    ) -> None:
+    @property
+    def surely_fits(self) -> bool:
+        """Whether it is within the limits of a request, with ample room for anchors."""
+        return self._count <= NODE_LIMITS.batch_operations_max and self._size_bytes <= NODE_LIMITS.batch_bytes_max // 2
+
+    def encoded(self) -> list[kv_pb2.Operation]:
+        """The messages of the operations, in their order."""
+        messages: dict[int, kv_pb2.Operation] = {}
+        for part, call in zip(self._parts, self.calls, strict=True):
+            messages.update(zip(part, call.encoded, strict=True))
+        return [messages[position] for position in range(self._count)]
+
+    def chunk(self, span: slice, request_id: bytes, encoded: Sequence[kv_pb2.Operation]) -> "SplitBatch":
+        """A batch of some of the operations, divided among the present leaders."""
+        return SplitBatch(
+            context=self._context,
+            timeout_s=self._timeout_s,
+            operations=self.operations[span],
+            request_id=request_id,
+            encoded=encoded[span],
+        )
+
+    def _split(self, encoded: Sequence[kv_pb2.Operation]) -> None:
         """Creates a call for each leader. Operations whose leader is unknown share a call."""
+        context, operations = self._context, self.operations
         partition_count = context.routing.partition_count
         # BatchCall refuses an object that is no operation. It may have no key.
         keys = [to_bytes("key", getattr(operation, "key", b"")) for operation in operations]
@@ -55,7 +91,8 @@ class SplitBatch:
             known = [partitions[position] for position in part]
             own = [operations[position] for position in part]
             self._parts.append(part)
-            self.calls.append(BatchCall(context, timeout_s, own, request_id, known))
+            messages = [encoded[position] for position in part] if encoded else ()
+            self.calls.append(BatchCall(context, self._timeout_s, own, self.request_id, known, messages))
 
     def results(self, outcomes: Sequence[list[OperationResult] | RingholdError]) -> list[OperationResult]:
         """One result for each operation, in their order. Raises an error if all calls have failed."""

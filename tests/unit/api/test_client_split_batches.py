@@ -7,6 +7,7 @@ import pytest
 from support.client_core import ENDPOINTS, PARTITIONS, batch_results, core_with_topology, error, keys_of, new_core
 
 from ringhold.api.client._core.calls import Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.long_batch import LongBatch
 from ringhold.api.client._core.retry_groups import OperationResult
 from ringhold.api.client._core.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
 from ringhold.api.client.operations import Delete, Get, Operation, Set
@@ -99,3 +100,34 @@ def test_an_object_that_is_no_operation_is_refused() -> None:
     wrong: Any = "k"
     with pytest.raises(TypeError, match="an operation is a Get, Set, Delete, Increment, Touch or Patch, not str"):
         core_with_topology().batch([*sets(KEYS), wrong], None, None)
+
+
+def long_batch(operations: list[Operation], request_id: bytes | None = None) -> LongBatch:
+    return LongBatch(core_with_topology().batch(operations, request_id, None), request_id)
+
+
+@pytest.mark.parametrize("reason", ["IN_DOUBT", "NO_QUORUM"])
+def test_no_chunk_overtakes_a_write_that_may_be_repeated(reason: str) -> None:
+    """The rest has an error that is safe to retry."""
+    batch = long_batch(sets([b"k"] * 3, bytes(2**20)))
+    for chunk in batch.chunks():
+        batch.record(chunk, [[1, error(reason)]])
+    _, _, unsent = batch.results
+    assert isinstance(unsent, Unavailable)
+    assert "not sent" in unsent.message
+
+
+def test_only_the_first_chunk_raises_its_error() -> None:
+    """An exception promises that nothing was applied."""
+    batch, refusal = long_batch(sets([b"k"] * 3, bytes(2**20))), error("UNAUTHENTICATED")
+    first, second = batch.chunks()
+    with pytest.raises(type(refusal)):
+        batch.record(first, [refusal])
+    batch.record(first, [[1, 2]])
+    batch.record(second, [refusal])
+    assert batch.results == [1, 2, refusal]
+
+
+def test_a_batch_with_the_anchor_of_one_request_is_not_cut() -> None:
+    """Under that anchor, the other chunks would be applied again."""
+    assert len(list(long_batch([Set("k", bytes(2**20), anchor=5)] * 3, b"id").chunks())) == 1

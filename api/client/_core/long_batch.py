@@ -1,0 +1,89 @@
+"""Cuts a batch that exceeds the limits of a request into chunks, which are sent one after the other.
+
+The cuts and the chunks' ids depend only on the operations and the batch's id. A repeated call therefore sends the same
+commands under the same ids, and each is applied once. Changing either rule breaks that across client releases.
+"""
+
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+
+from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
+from ...proto.ringhold.v1 import kv_pb2
+from ..operations import Get
+from .retry_groups import OperationResult
+from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
+from .split_batch import NODE_LIMITS, SplitBatch
+
+FRAMING_BYTES_MAX = 20
+"""What a request adds to each operation: a tag, a length and an anchor."""
+
+CHUNK_BYTES_MAX = NODE_LIMITS.batch_bytes_max - NODE_LIMITS.request_id_bytes_max - FRAMING_BYTES_MAX
+
+
+class LongBatch:
+    """Send each of `chunks`, and `record` its outcomes before taking the next. `given_id` is the caller's id."""
+
+    def __init__(self, whole: SplitBatch, given_id: bytes | None) -> None:
+        self._whole = whole
+        self._given_id = given_id
+        self.results: list[OperationResult] = []
+
+    def chunks(self) -> Iterator[SplitBatch]:
+        whole = self._whole
+        encoded = whole.encoded()
+        spans = list(chunk_spans(encoded))
+        if len(spans) == 1 or self._repeats_one_request():
+            yield whole
+            return
+        for number, span in enumerate(spans):
+            if len(self.results) < len(encoded):
+                yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
+
+    def record(self, chunk: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
+        """Raises the error of a first chunk that has failed as a whole, because nothing is applied then."""
+        try:
+            results = chunk.results(outcomes)
+        except RingholdError as error:
+            if not self.results:
+                raise
+            results = [error] * len(chunk.operations)
+        self.results += results
+        # Such a write may still be applied, or be repeated by the caller. No later write to its key may overtake it.
+        if cause := next((each for each in results if isinstance(each, (InDoubt, *TRANSIENT_ERRORS))), None):
+            unsent = len(self._whole.operations) - len(self.results)
+            self.results += [not_sent(cause)] * unsent
+
+    def _repeats_one_request(self) -> bool:
+        """The id and anchor of an InDoubt belong to one chunk. With them, the other chunks would be applied again."""
+        if not self._given_id:
+            return False
+        writes = [each for each in self._whole.operations if not isinstance(each, Get)]
+        return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
+
+
+def chunk_spans(encoded: Sequence[kv_pb2.Operation]) -> Iterator[slice]:
+    start = chunk_bytes = 0
+    for position, operation in enumerate(encoded):
+        size = operation.ByteSize() + FRAMING_BYTES_MAX
+        is_full = position - start == NODE_LIMITS.batch_operations_max or chunk_bytes + size > CHUNK_BYTES_MAX
+        if is_full and position > start:
+            yield slice(start, position)
+            start, chunk_bytes = position, 0
+        chunk_bytes += size
+    yield slice(start, len(encoded))
+
+
+def chunk_id(request_id: bytes, number: int) -> bytes:
+    """A hash, because a suffix could exceed the limit of an id, or give another id of the caller."""
+    if number == 0:
+        return request_id
+    digest = sha256(b"chunk %d of %b" % (number, request_id)).digest()
+    return digest[:DRAWN_BYTES] + DRAWN_MARK if is_drawn(request_id) else digest[:REQUEST_ID_BYTES]
+
+
+def not_sent(cause: RingholdError) -> RingholdError:
+    message = f"this operation was not sent, because an earlier one in the batch failed with {cause.reason}"
+    if isinstance(cause, InDoubt):
+        return error_for(Reason.TIMED_OUT, message)
+    return error_for(cause.reason, message, cause.details)

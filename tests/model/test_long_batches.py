@@ -1,0 +1,31 @@
+"""`batch` takes more than one request can hold."""
+
+import pytest
+from model.cluster import client_of
+from support.virtual_time import virtual_time
+
+from ringhold import Increment, Set
+
+pytestmark = pytest.mark.long
+
+
+@virtual_time
+async def test_a_repeated_long_batch_applies_each_write_once_and_in_order():
+    """Its first two chunks are equal, and its id has the maximum length."""
+    async with client_of() as client:
+        increments = [Increment("n")] * 2_001
+        for _ in range(2):
+            assert await client.namespace("v/").batch(increments, request_id=b"i" * 64) == list(range(1, 2_002))
+        with pytest.raises(TypeError):
+            await client.batch([Increment("v/n")] * 1_000 + ["no operation"])
+        assert await client.increment("v/n") == 2_002
+
+
+@virtual_time
+async def test_a_batch_is_cut_by_its_size():
+    """Index values that can be iterated only once are kept."""
+    async with client_of() as client:
+        assert await client.count() == 0
+        results = await client.batch(Set(str(number), bytes(160_000), {"tag": iter("a")}) for number in range(21))
+        assert [type(each) for each in results] == [int] * 21
+        assert await client.count_matches("tag", "a") == 21
