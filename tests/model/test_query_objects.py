@@ -164,3 +164,19 @@ async def test_an_order_by_numbers_that_are_stored_as_text_warns_unless_it_is_ri
         assert (await by("price", "d/").first()).key == b"d/1"
         assert (await by(["price:number", "zip"], "e/").first()).key == b"e/1"
         assert (await by("price:caseless", "e/").first()).key == b"e/0"
+
+
+@everywhere
+@virtual_time
+async def test_all_records_are_read_but_not_changed_without_allow_scan(source):
+    async with tasks_through(source) as query:
+        everything = query({}, page_size=4)
+        records = [each async for each in everything]
+        assert len(records) == (await query({}).explain()).matches == 6
+        assert await query(None).first() == records[0]
+        with pytest.raises(InvalidRequest, match="allow_scan"):
+            await everything.delete()
+        for change in (everything.patch, everything.patch_first):
+            with pytest.raises(InvalidRequest, match="allow_scan"):
+                await change({"rank": 9})
+        assert [each async for each in query({})] == records

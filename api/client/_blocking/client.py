@@ -798,13 +798,15 @@ class Client:
           fail with INDEX_NEEDED.
         * `limit`: the maximum number of records to return.
         * `offset`: skips up to 10,000 records. It is not applied again when you continue with a `page_token`.
-        * `allow_scan`: reads all records under the prefix if no index supports the filter.
+        * `allow_scan`: reads all records under the prefix if no index supports the filter. With an empty filter, you
+          need it only to delete, patch or aggregate.
 
         See `find` for the other options.
         """
         queries = query_pages_module()
         self._sender.connections.check_usable()
-        request = queries.query_request(queries.criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
+        criteria = queries.criteria_of(filter, prefix, hash_tag, allow_scan)
+        request = queries.query_request(criteria, order_by, fields)
         pages = queries.QueryPages(
             query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
         )
@@ -814,7 +816,7 @@ class Client:
             page_token=page_token,
             on_long_count=partial(warn_of_moving_records, self._sender),
             on_ordered=partial(explain_order, self),
-            actions=StoredActions(client=self, criteria=request.criteria, timeout_s=timeout_s),
+            actions=StoredActions(client=self, criteria=criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
         if request.criteria.filter and not page_token and limit != 0:

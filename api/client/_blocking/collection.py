@@ -849,7 +849,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         results._sent_through(pages.fetch)
         if selection.order.times:
             results._after_each_page(check_order)
-        results._selects_all = filter in (None, {}, "{}")
+        results._set_selects_all(filter in (None, {}, "{}"))
         if selection.order.condition:  # the query may read that whole index, which serves no count
             results._count = partial(self._count_planned, selection, {**options, "allow_scan": True})
         elif not wanted.is_plain:
@@ -886,7 +886,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""
         results = self.client.query(**arguments)
         results._explain_none = None
-        results._selects_all = False  # the client may test more than it sends
+        results._set_selects_all(False)  # the client may test more than it sends
         return results
 
     def _unordered(self, selection: PlannedSelection, options: Mapping[str, Any]) -> Callable[..., Query[Record]]:

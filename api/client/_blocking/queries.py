@@ -48,8 +48,9 @@ class Query(Results[Item]):
         self._query_pages = pages
         self._request = QueryRequest()
         self._request.CopyFrom(pages.request)  # `copy` would serialize it
-        self._selects_all = self._request.criteria.filter in ("", "{}")
-        """Then no index could narrow a count, so that needs no `allow_scan`. A collection knows it better."""
+        self._allows_scan = self._request.criteria.allow_scan
+        self._selects_all = False
+        self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
         self._send = send
         self._actions = actions
@@ -73,10 +74,9 @@ class Query(Results[Item]):
         if self._anew is None:  # any record will do, and a sort of all has a limit
             request = copy(self._request)
             request.ClearField("order_by")
-            request.criteria.allow_scan = True
             results = self._restarted(request)
         else:
-            results = self._anew(order_by=None, allow_scan=True)
+            results = self._anew(order_by=None)
         return results._only_first() is not None
 
     def count(self) -> int:
@@ -87,7 +87,6 @@ class Query(Results[Item]):
         if self._count is not None:
             return self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
-        request.criteria.allow_scan |= self._selects_all
         count = 0
         while True:
             page: QueryResponse = self._send(request, lambda response, _matches=(): response)
@@ -174,8 +173,19 @@ class Query(Results[Item]):
         assert pages.explanation is not None, "there is always a first page"
         return pages.explanation
 
+    def _set_selects_all(self, selects_all: bool) -> None:
+        """No index could narrow a read of all records, so it needs no `allow_scan`. Deletes and patches still do.
+
+        A collection calls it too, because it may test more than the filter that it sends.
+        """
+        if selects_all != self._selects_all:
+            self._selects_all = selects_all
+            for request in (self._request, self._query_pages.request):
+                request.criteria.allow_scan = self._allows_scan or selects_all
+
     def _first_as_stored(self) -> Record | None:
         """The record of the first result, as the client has read it. It uses up a new query. Collections use it."""
+        self._set_selects_all(False)  # the record is about to be patched
         convert = self._convert
         assert convert is not None, "the items of its pages are matches"
         self._converted(lambda match: None if convert(match) is None else match.record)
