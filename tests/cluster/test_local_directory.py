@@ -53,8 +53,9 @@ def nodes_of(path: Path) -> list[psutil.Process]:
 
 def status_of(address: str, method: str, path: str, token: str = "") -> int:
     with closing(HTTPConnection(address, timeout=60)) as connection:
+        cluster = {"Ringhold-Cluster": "ringhold"} if path.startswith(PATH_PREFIX) else {}
         credentials = {"Authorization": f"Bearer {token}"} if token else {}
-        connection.request(method, path, headers={"Ringhold-Cluster": "ringhold", **credentials})
+        connection.request(method, path, headers=credentials | cluster)
         with connection.getresponse() as response:
             return response.status
 
