@@ -63,6 +63,7 @@ def test_descending_fields_show_their_plain_values(run, shared_one):
     assert b'{"number":"2"}' in b"".join(run("find", "down", "2", "-o", "json").out.split())
     matches = rest_json(shared_one, "GET", "index/down?prefix=")["matches"]
     assert [each["index_value"] for each in matches] == [{"number": "2"}, {"number": "1"}]
+    assert run("scrub").code == 0
     run("index", "drop", "down", "--yes")
 
 

@@ -115,7 +115,11 @@ class OrderedQuery(QuietQuery):
                 if (rows := derived(Definition(b"", ("u", "n")), key, record.value)) is None:
                     raise Refused("RECORD_NOT_SORTABLE")
                 places += [(n, -sorted(wanted).index(u) * self.is_mixed, key) for u, n in rows if u in wanted]
-        keys = list(dict.fromkeys(key for *_, key in sorted(places, reverse=self.order == "-n")))
+        # Ties follow the direction in which the index is read.
+        is_mirrored = not self.is_mixed and any(it.fields[1:] == ("-n",) for it in model.definitions.values())
+        places.sort(key=lambda each: each[-1], reverse=(self.order == "-n") != is_mirrored)
+        places.sort(key=lambda each: each[:-1], reverse=self.order == "-n")
+        keys = list(dict.fromkeys(key for *_, key in places))
         return tuple((key, model.get(key)) for key in keys[self.offset :])
 
 

@@ -11,7 +11,7 @@ import ringhold
 from . import filters
 from .calls import Call, Session, plain
 from .reference import TEXT, Definition, Model, Refused, Stored, rank, shown
-from .worlds import DEFINITIONS, EXPLICIT_INDEXES, INDEX_VALUES, KEYS, PREFIXES, Palette, World
+from .worlds import EXPLICIT_INDEXES, INDEX_VALUES, KEYS, PREFIXES, Palette, World
 
 WATCH_DELAY_S = 0.3
 LOOKUPS_MAX = 3
@@ -338,7 +338,7 @@ class CountByValue(QuietQuery):
             tuple((key, model.get(key)) for entry, key in matches if entry == value)
             for value, _ in model.index(self.selection.index)[:LOOKUPS_MAX]
         )
-        return tuple(Counter(entry[0] for entry, _ in matches).items()), looked_up
+        return tuple(sorted(Counter(entry[0] for entry, _ in matches).items())), looked_up
 
 
 @dataclass(frozen=True, repr=False)
@@ -398,7 +398,7 @@ class CreateIndex(QuietQuery):
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         name = palette.dice.choice(palette.indexes)
-        return cls(name, palette.dice.choice(DEFINITIONS[name]))
+        return cls(name, palette.dice.choice(palette.definitions(name)))
 
     async def send(self, session: Session) -> Any:
         end_index_watches(session, self.name)
@@ -436,7 +436,7 @@ class RebuildIndex(QuietQuery):
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         name = palette.dice.choice(palette.indexes)
-        return cls(name, palette.dice.maybe(0.7, DEFINITIONS[name]), palette.dice.chance(0.5))
+        return cls(name, palette.dice.maybe(0.7, palette.definitions(name)), palette.dice.chance(0.5))
 
     async def send(self, session: Session) -> Any:
         end_index_watches(session, self.name)

@@ -142,7 +142,11 @@ class Model:
         return self.definitions[name].read(place, wanted) if name in self.definitions else wanted
 
     def index(self, name: str) -> list[tuple[tuple[Any, ...], bytes]]:
-        return sorted((entry, key) for key, record in self.records.items() for entry in self.entries(name, key, record))
+        rows = [(entry, key) for key, it in sorted(self.records.items()) for entry in self.entries(name, key, it)]
+        definition = self.definitions.get(name, Definition(b"", ("explicit",)))
+        for place in reversed(range(len(definition.fields))):
+            rows.sort(key=lambda row, place=place: row[0][place], reverse=place in definition.descending)
+        return rows
 
     def has_duplicates(self) -> bool:
         unique = [self.index(name) for name, definition in self.definitions.items() if definition.unique]

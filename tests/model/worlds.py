@@ -177,6 +177,12 @@ class Palette:
     def value(self) -> bytes:
         return self.dice.maybe(self.text_chance, TEXTS) or encoded(self.document())
 
+    def definitions(self, name: str) -> list[Definition]:
+        """Those of an index name. In about half of the runs, some of their fields are descending."""
+        own = Dice(f"{name} {self.keys}")  # so that recorded seeds keep their draws
+        signs = own.choice((("",), ("", "-", "-")))
+        return [it._replace(fields=tuple(own.choice(signs) + each for each in it.fields)) for it in DEFINITIONS[name]]
+
     def explicit(self) -> tuple[tuple[str, Any], ...]:
         entries = [(name, value) for name in EXPLICIT_INDEXES for value in ("a", "ab", 1, 2.5)]
         return tuple(self.dice.few(entries, 1, 3)) if self.dice.chance(0.3) else ()

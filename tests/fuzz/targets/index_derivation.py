@@ -7,11 +7,19 @@ from dataclasses import replace
 
 from fuzz.choices import Choices
 
+from ringhold import decode_index_value
 from ringhold.api._internal.documents.json_texts import BrokenJson, is_too_deep, masked, unmasked
 from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import (
+    FIELDS_MAX,
+    FIRST_RULES,
+    POSITION_RULES,
+    SIGNED_RULES,
+    IndexDefinition,
+)
 from ringhold.api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable, check_defaults
 from ringhold.api._internal.indexes.index_fields import split_field_list
+from ringhold.api._internal.indexes.index_values import without_directions
 from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import InvalidRequest
 from ringhold.node.statemachine.encoding import encode_derived, is_valid_derived
@@ -52,6 +60,8 @@ def check(data: bytes) -> None:
     value = choices.json_text(SAMPLE)
     check_masking(value)
     check_partial(value)
+    check_directions(fields, value, len(data))
+    decode_index_value(b"\xfe" + data)
     with suppress(InvalidRequest, NotIndexable):
         definition = IndexDefinition.parse("i", b"", fields, rules=POSITION_RULES)
         assert IndexDefinition.parse("i", b"", map(str, definition.fields), rules=POSITION_RULES) == definition
@@ -63,6 +73,18 @@ def check(data: bytes) -> None:
         assert all(len(each) <= VALUE_BYTES_MAX for _, each in entries)
         assert not entries or isinstance(json.loads(value, parse_int=str), dict)
         Deriver([replace(definition, rules=FIRST_RULES)]).entries(b"k", value)
+
+
+def check_directions(fields: list[str], value: bytes, bits: int) -> None:
+    """Signs survive the catalog, and change only how the entries are encoded."""
+    signed = ["+-"[bits >> place & 1] + each for place, each in enumerate(fields)]
+    with suppress(InvalidRequest, NotIndexable):
+        definition = IndexDefinition.parse("i", b"", signed, rules=SIGNED_RULES)
+        assert IndexDefinition.parse("i", b"", definition.field_texts, rules=SIGNED_RULES) == definition
+        entries = Deriver([definition]).entries(b"k", value)
+        assert is_valid_derived(encode_derived(entries))
+        ascending = Deriver([replace(definition, descending=frozenset())]).entries(b"k", value)
+        assert [(name, without_directions(each)) for name, each in entries] == ascending
 
 
 def check_partial(value: bytes) -> None:

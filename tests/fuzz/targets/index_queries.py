@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 from datetime import date
 from itertools import chain
+from operator import add
 
 import msgspec
 from fuzz.choices import Choices
@@ -11,7 +12,7 @@ from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
 from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api._internal.indexes.selections import selects_whole_index
 from ringhold.api._internal.slicing import finished
@@ -66,7 +67,11 @@ def check_selection(choices: Choices) -> None:
         dict.fromkeys(choices.pick(FIELDS) for _ in range(choices.byte() % 3 + 1)),
     )
     select(choices, query)
-    definition = IndexDefinition.parse("i", b"", list(fields))
+    for signs in ("+++", "-+-", "+--"):
+        check_ranges(query, IndexDefinition.parse("i", b"", map(add, signs, fields), rules=SIGNED_RULES))
+
+
+def check_ranges(query: kv_pb2.GetByIndexRequest, definition: IndexDefinition) -> None:
     with suppress(InvalidRequest):
         edges = list(chain.from_iterable(selected_ranges(query, definition, Limits())))
         closed = edges if edges[-1:] != [b""] else edges[:-1]

@@ -6,7 +6,7 @@ from itertools import chain
 
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.field_values import NotIndexable
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
 from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.indexes.sort_values import sort_values
 from ringhold.api._internal.slicing import finished
@@ -16,6 +16,7 @@ from ringhold.api._internal.wire.positions import Cursor, position_in
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.node.gateway.queries.execution.counts import Begun
+from ringhold.node.gateway.queries.execution.mirrored_pairs import mirrored_edge, stored_edge
 from ringhold.node.gateway.queries.execution.walk_positions import SweepPosition, WalkPosition
 from ringhold.node.gateway.queries.planning.field_bounds import Scope
 from ringhold.node.gateway.queries.planning.index_advice import Unserved, advice_on, needs_index
@@ -51,12 +52,15 @@ def check(data: bytes) -> None:
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))
     check_position(data)
+    assert stored_edge(mirrored_edge(data)) == data
+    with suppress(InvalidRequest):
+        stored_edge(data)
     wanted, order_line, *fields = (data.decode(errors="replace") + "\n").split("\n")
     check_joined(wanted)
     try:
         parsed = parse_filter(wanted)
         order = parse_order(order_line.split())
-        definition = IndexDefinition.parse("i", b"", filter(None, fields))
+        definition = IndexDefinition.parse("i", b"", filter(None, fields), rules=SIGNED_RULES)
     except InvalidRequest:
         return
     root = Scope().within(parsed.root)

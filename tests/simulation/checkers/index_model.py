@@ -22,6 +22,10 @@ class Definition(NamedTuple):
     filter: str | None = None
     """Without spaces, and with its names in order, as the cluster lists it."""
 
+    @property
+    def descending(self) -> list[int]:
+        return [place for place, field in enumerate(self.fields) if field.startswith("-")]
+
     def covers(self, key: bytes, value: bytes | None) -> bool:
         return key.startswith(self.prefix) and matches(self.filter, value or b"")
 
@@ -43,7 +47,7 @@ def entries_under(definition: Definition, key: bytes, value: bytes | None) -> fr
 
 def rows_of(document: dict[str, Any], fields: tuple[str, ...]) -> list[Fields] | None:
     """The entries of a document, with repetitions. None if it can't be indexed."""
-    paths = [field.split(":")[0].split(".") for field in fields]
+    paths = [field.removeprefix("-").split(":")[0].split(".") for field in fields]
     for field, path in zip(fields, paths, strict=True):
         document = completed(document, path, dict(each.split("=") for each in field.split(":") if "=" in each))
     try:

@@ -674,7 +674,7 @@ class Jobs(Activity):
 
     def __init__(self, cluster: MixedCluster) -> None:
         super().__init__(cluster)
-        self._queue = Queue()
+        self._queue = Queue(order=["-priority", "rank"] if self._draw.has("priorities") else ["rank"])
         self.clients = cluster.adopt(
             *(QueueWorker(f"worker{each}", cluster.simulator, self._queue) for each in range(3))
         )

@@ -29,6 +29,11 @@ INDEX = "queue"
 PAUSE_S_MAX = 0.1
 
 
+def ranked(rank: int) -> dict[str, int]:
+    """Lower ranks have higher priorities, so both orders of a queue agree."""
+    return {"rank": rank, "priority": 2 - rank // 20}
+
+
 @dataclass
 class Job:
     """`added` is when its Set was acknowledged. One that `has_moved` may have had other ranks."""
@@ -53,6 +58,7 @@ class Take:
 class Queue:
     """What the workers have done. `takers` are those in each record at the end."""
 
+    order: list[str] = field(default_factory=lambda: ["rank"])
     jobs: dict[bytes, Job] = field(default_factory=dict)
     takes: dict[str, Take] = field(default_factory=dict)
     takers: dict[bytes, list[str]] = field(default_factory=dict)
@@ -104,7 +110,7 @@ class QueueWorker(TransactionClient):
             await self.take()
 
     async def create_index(self) -> None:
-        definition = {"name": INDEX, "prefix": PREFIX, "fields": ["state", "rank"], "rules": 2}
+        definition = {"name": INDEX, "prefix": PREFIX, "fields": ["state", *self._queue.order]}
         await self._ask(indexes_pb2.CreateIndexRequest(definition=definition))
         while True:
             (index,) = (await self._ask(indexes_pb2.ListDefinitionsRequest(name=INDEX))).indexes
@@ -116,20 +122,21 @@ class QueueWorker(TransactionClient):
         key = PREFIX + b"%d" % len(self._queue.jobs)
         self._history.other_keys.add(key)
         job = self._queue.jobs[key] = Job(self._rng.randrange(100))
-        await self._mutate_key(Set(key, json.dumps({"state": "open", "rank": job.rank, "takers": []})))
+        await self._mutate_key(Set(key, json.dumps({"state": "open", **ranked(job.rank), "takers": []})))
         job.added = self._now
 
     async def _move(self) -> None:
         if recent := [key for key, job in self._queue.jobs.items() if job.added < inf][-4:]:
             key = self._rng.choice(recent)
             self._queue.jobs[key].has_moved = True
-            await self._mutate_key(Patch(key, {"rank": self._rng.randrange(100)}))
+            await self._mutate_key(Patch(key, ranked(self._rng.randrange(100))))
 
     async def take(self) -> None:
         name = f"{self.name}.{len(self._queue.takes)}"
         take = self._queue.takes[name] = Take(self._now, is_ordered=self._rng.random() < 0.7)
         request = PatchFirstRequest(
-            criteria=criteria_of({"state": "open"}, PREFIX, allow_scan=True), order_by=["rank"] * take.is_ordered
+            criteria=criteria_of({"state": "open"}, PREFIX, allow_scan=True),
+            order_by=self._queue.order * take.is_ordered,
         )
         Patch(b"", {"state": "taken"}, append={"takers": [name]})._fill_edits(request.edits)
         try:

@@ -90,6 +90,7 @@ FEATURES: Mapping[str, Feature] = {
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
     "bookings": Feature(0.2, excludes=("previous_level",)),
     "queue": Feature(0.2, excludes=("previous_level",)),
+    "priorities": Feature(0.6, needs=("queue",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
 }
 """Each row must follow the features that it needs or excludes.
@@ -114,6 +115,7 @@ Other clients have their own keys, but share the partitions, backups, watches an
 * `applications`: run a single-partition bank, a counter, locks, ranges and watchers.
 * `lists`, `bank`: append to lists, transfer money and use leases in cross-partition transactions.
 * `queue`: add and move jobs, and take them with `patch_first`.
+* `priorities`: order the queue by a descending and an ascending field.
 * `bookings`: query a room and book it with the read token, while holds expire and an index is created and dropped.
 * `foreign_restores`: restore the backups of another cluster, whose versions are far ahead.
 
