@@ -1364,7 +1364,7 @@ class Replica(Generic[Pending]):
             return Standing.DISK_FULL
         if progress.match < self.commit_index and progress.lag.behind_since <= current_since:
             return Standing.BEHIND
-        if not progress.match or self._supported_until(state, node) <= now:
+        if not self.support.is_connected(node, now):  # not its support, which each change of leader interrupts
             return Standing.UNREACHABLE
         return Standing.REBUILDING if progress.needs_snapshot or progress.is_lost else Standing.WORKING
 
@@ -1386,12 +1386,15 @@ class Replica(Generic[Pending]):
     def is_in_step(self, node: str, now: float) -> bool:
         """Whether this replica leads, and its quorum can start to depend on a member without pausing writes.
 
-        The member must be working, except that it need not vote yet, and must lack at most one message right now.
+        The member must be working, except that it need not vote yet, support this leader, and lack at most one message.
         """
-        if not self.is_leader:
+        state = self.leader_state
+        if state is None:
             return False
         if node == self.node_id:
             return True
+        if not self.match_index(node) or self._supported_until(state, node) <= now:
+            return False
         is_working = self.standing_of(node, now) in (Standing.WORKING, Standing.NOT_VOTING)
         return is_working and self.entries_behind(node) <= ENTRIES_PER_MESSAGE_MAX
 

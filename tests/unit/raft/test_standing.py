@@ -44,3 +44,12 @@ def test_a_voter_that_lacks_one_entry_for_long_is_not_relied_on() -> None:
             (leader.replica.working_voters(leader.now), leader.replica.is_removable_voter("n2", leader.now))
         )
     assert (verdicts[0], verdicts[-1]) == ((3, True), (2, False))
+
+
+def test_followers_keep_working_through_a_change_of_leader() -> None:
+    """Only a membership change waits for their first responses."""
+    leader = harness([1])
+    leader.win_election()
+    leader.receive_heartbeat("n2")
+    assert leader.replica.standing_of("n2", leader.now) is Standing.WORKING
+    assert not leader.replica.is_in_step("n2", leader.now)
