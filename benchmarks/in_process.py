@@ -99,6 +99,9 @@ class MemorySession(Generic[FrameKind]):
         self._network.frames += 1
         asyncio.get_running_loop().call_later(LATENCY_S, self._deliver, frame.SerializeToString())
 
+    def bytes_received(self) -> int:
+        return 0
+
     async def send(self, frame: FrameKind, /) -> None:
         self.send_now(frame)
         await asyncio.sleep(LATENCY_S)

@@ -8,3 +8,15 @@ def longest_pause_s(failures: int, first_s: float, pause_s_max: float) -> float:
     [0.1, 0.2, 0.4, 1.0]
     """
     return min(pause_s_max, first_s * 2.0 ** min(failures, 16))
+
+
+def transfer_allowance_s(size_bytes: int) -> int:
+    """The extra time for an attempt to write this much, so that a slow link is not filled with its retries.
+
+    The data crosses the network up to four times: to a gateway, the leader and two followers. At 10 Mbit/s, the
+    minimum bandwidth, that takes almost a second for every 256 KiB.
+
+    >>> transfer_allowance_s(100_000), transfer_allowance_s(1024 * 1024)
+    (0, 4)
+    """
+    return size_bytes // (256 * 1024)

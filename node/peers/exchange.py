@@ -20,6 +20,8 @@ from .transport import Session
 
 Respond = Callable[[Reply], None]
 SMALL_REPLY_BYTES_MAX = 64 * 1024
+ARRIVAL_CHECK_S = 0.5
+"""A request in overtime fails after this long without more bytes."""
 Message = TypeVar("Message", Request, Reply)
 
 
@@ -64,7 +66,9 @@ class PendingRequest:
 
     reply: asyncio.Future[Reply]
     timer: asyncio.TimerHandle
+    overtime_s: float
     is_sent: bool = False
+    bytes_at_check: int = 0
 
 
 class RequestQueue(SendQueue[Frame]):
@@ -79,6 +83,7 @@ class RequestQueue(SendQueue[Frame]):
         self.replies: list[Reply] = []
         self.reply_sizes: list[int] = []
         self.reply_bytes = 0
+        self.bytes_at_last_frame = session.bytes_received()
         self.unserved: deque[tuple[Request, float]] = deque()
         """Requests of the peer that wait until it has accepted earlier replies, and their deadlines."""
         self.on_room: Callable[[], object] | None = None
@@ -133,8 +138,13 @@ class Exchange:
         """Requests to all peers without a reply."""
         return sum(len(queue.pending) for queue in self.queues.all())
 
-    def request(self, peer_id: str, request: Request, timeout_s: float) -> asyncio.Future[Reply]:
+    def request(
+        self, peer_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+    ) -> asyncio.Future[Reply]:
         """Send a request. Sets its id and timeout. The future returns the reply.
+
+        It waits up to `overtime_s` longer while a frame is arriving. That may be its reply, and the reply to a retry
+        would only queue behind it.
 
         Raises RequestNotSent. The future raises RequestNotSent or RequestLost.
         """
@@ -148,14 +158,14 @@ class Exchange:
         request.id = self._last_id
         request.timeout_ms = max(1, int(timeout_s * 1000))
         timer = loop.call_later(timeout_s, self._time_out, queue, request.id)
-        pending = PendingRequest(loop.create_future(), timer)
+        pending = PendingRequest(loop.create_future(), timer, overtime_s)
         queue.pending[request.id] = pending
         queue.requests.append(request)
         queue.notify()
         return pending.reply
 
     def session_began(self, session: Session[Frame]) -> None:
-        numbers = self._links.session_began(session.peer_id, Carrier.REQUESTS)
+        numbers = self._links.session_began(session.peer_id, Carrier.REQUESTS, session.bytes_received)
         self.queues.add(RequestQueue(session=session, numbers=numbers, config=self._config))
 
     def session_ended(self, session: Session[Frame]) -> None:
@@ -183,6 +193,7 @@ class Exchange:
         if queue is None:
             return
         queue.numbers.received = frame.number
+        queue.bytes_at_last_frame = session.bytes_received()
         for reply in frame.replies:
             pending = queue.pending.pop(reply.id, None)
             if pending is not None:
@@ -228,7 +239,13 @@ class Exchange:
         return respond
 
     def _time_out(self, queue: RequestQueue, request_id: int) -> None:
-        if queue.pending[request_id].is_sent:
+        pending, received = queue.pending[request_id], queue.session.bytes_received()
+        if pending.overtime_s > 0 and received > max(queue.bytes_at_last_frame, pending.bytes_at_check):
+            wait_s = min(ARRIVAL_CHECK_S, pending.overtime_s)
+            pending.overtime_s -= wait_s
+            pending.bytes_at_check = received
+            pending.timer = asyncio.get_running_loop().call_later(wait_s, self._time_out, queue, request_id)
+        elif pending.is_sent:
             self._fail(queue, request_id, RequestLost("no reply in time"))
         else:
             queue.requests[:] = [request for request in queue.requests if request.id != request_id]

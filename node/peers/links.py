@@ -26,8 +26,8 @@ CHECK_INTERVAL_S = HEARTBEAT_INTERVAL_S
 """Silence is counted in checks, not in seconds: after a pause of this process, messages wait in its sockets."""
 
 STALL_S = 0.6
-"""How long a session may be closed, or deliver no frame although one was announced. Higher: writes wait longer for a
-leader with a silent connection. Lower: a lost packet or a large frame looks like a failure."""
+"""How long a session may be closed, or deliver no byte although a frame was announced. Higher: writes wait longer
+for a leader with a silent connection. Lower: a lost packet looks like a failure."""
 
 HOLD_DOWN_S_MIN = 2.0
 HOLD_DOWN_S_MAX = 30.0
@@ -71,14 +71,16 @@ class FrameNumbers:
     received: int = 0
     announced: int = 0
     """The last frame that the peer has sent, as of its newest heartbeat. Always 0 if the peer is of release 0.1."""
-    received_at_check: int = 0
+    bytes_received: Callable[[], int] = lambda: 0
+    progress_at_check: int = 0
     stalled_checks: int = 0
 
     def check(self) -> None:
-        """A session that is behind but delivers frames is only busy."""
-        is_waiting = self.announced > self.received == self.received_at_check
+        """A session that is behind but delivers frames, or parts of a large one, is only busy."""
+        progress = self.received + self.bytes_received()
+        is_waiting = self.announced > self.received and progress == self.progress_at_check
         self.stalled_checks = self.stalled_checks + 1 if is_waiting or not self.is_open else 0
-        self.received_at_check = self.received
+        self.progress_at_check = progress
 
 
 @dataclass(slots=True)
@@ -133,9 +135,9 @@ class Links:
     def set_peers(self, peer_ids: Iterable[str]) -> None:
         self._links = {peer_id: self._links.get(peer_id) or Link() for peer_id in peer_ids}
 
-    def session_began(self, peer_id: str, carrier: Carrier) -> FrameNumbers:
+    def session_began(self, peer_id: str, carrier: Carrier, bytes_received: Callable[[], int]) -> FrameNumbers:
         """The numbers of the new session. The caller keeps them current, and resets `is_open` at its end."""
-        numbers = FrameNumbers(is_open=True)
+        numbers = FrameNumbers(is_open=True, bytes_received=bytes_received)
         if peer_id in self._links:
             self._links[peer_id].sessions[carrier] = numbers
         return numbers

@@ -206,7 +206,7 @@ class RaftExchange:
         return self._links.is_resting(peer_id)
 
     def session_began(self, session: Session[RaftFrame]) -> None:
-        numbers = self._links.session_began(session.peer_id, Carrier.RAFT)
+        numbers = self._links.session_began(session.peer_id, Carrier.RAFT, session.bytes_received)
         self.queues.add(RaftQueue(session=session, numbers=numbers, config=self._config))
         self._receiver.session_began(session.peer_id)
 

@@ -5,7 +5,8 @@ import types
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from contextvars import ContextVar
-from typing import Any, cast
+from math import inf
+from typing import Any
 
 import grpc
 from aiohttp import (
@@ -27,6 +28,7 @@ from aiohttp import (
 from ...gossip.http import HttpTls
 from ..runtime.eager_task import raise_failure
 from ..tls.credentials import uris_in
+from .incoming_bytes import CLIENT_PONG, SERVER_PONG, IncomingBytes
 
 RAFT_PATH = "/raft/v1"
 KIND_PARAMETER = "kind"
@@ -55,42 +57,6 @@ class WebSocketFailed(ConnectionError):
     """The WebSocket can't be opened, or the peer has refused it."""
 
 
-class OpeningLimit(asyncio.Protocol):
-    """Stands between a connection and aiohttp until the caller is authenticated, and ends it if that sends too much.
-
-    aiohttp keeps each message in memory until it is complete, and its own limit can't be changed later.
-    """
-
-    def __init__(self, transport: asyncio.Transport) -> None:
-        self._transport = transport
-        self._protocol = cast("asyncio.Protocol", transport.get_protocol())
-        self._bytes_left = OPENING_BYTES_MAX
-        transport.set_protocol(self)
-
-    def remove(self) -> None:
-        if not self._transport.is_closing():
-            self._transport.set_protocol(self._protocol)
-
-    def data_received(self, data: bytes) -> None:
-        self._bytes_left -= len(data)
-        if self._bytes_left >= 0:
-            self._protocol.data_received(data)
-        else:
-            self._transport.abort()
-
-    def eof_received(self) -> bool | None:
-        return self._protocol.eof_received()
-
-    def pause_writing(self) -> None:
-        self._protocol.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._protocol.resume_writing()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._protocol.connection_lost(exc)
-
-
 class RaftWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
@@ -102,7 +68,7 @@ class RaftWebSocket:
         peer: str,
         kind: str,
         has_tls: bool,
-        opening_limit: OpeningLimit | None = None,
+        incoming: IncomingBytes,
     ) -> None:
         self.kind = kind
         """The `KIND_PARAMETER`; empty without one."""
@@ -110,7 +76,7 @@ class RaftWebSocket:
         self._transport = transport
         self._peer = peer
         self._has_tls = has_tls
-        self._opening_limit = opening_limit
+        self.incoming = incoming
         self._unfinished_write: asyncio.Task[None] | None = None
         """What is left of a `write_now` that has had to wait."""
         self._write_has_finished = asyncio.Event()
@@ -123,8 +89,7 @@ class RaftWebSocket:
 
     def set_authenticated(self) -> None:
         """The peer that has opened this WebSocket knows the cluster secret, so it may send large messages."""
-        if self._opening_limit is not None:
-            self._opening_limit.remove()
+        self.incoming.count_max = inf
 
     async def write(self, message: bytes, /) -> None:
         if self._unfinished_write is not None:
@@ -260,7 +225,14 @@ async def connect(
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
     transport = OPENED_TRANSPORT.get()
     assert transport is not None, "aiohttp makes no WebSocket without one"
-    stream = RaftWebSocket(socket=socket, transport=transport, peer=address, kind=kind, has_tls=tls is not None)
+    stream = RaftWebSocket(
+        socket=socket,
+        transport=transport,
+        peer=address,
+        kind=kind,
+        has_tls=tls is not None,
+        incoming=IncomingBytes(transport, pong=CLIENT_PONG),
+    )
     try:
         yield stream
     finally:
@@ -285,7 +257,7 @@ def raft_route(
             peer=request.remote or "",
             kind=request.query.get(KIND_PARAMETER, ""),
             has_tls=request.secure,
-            opening_limit=None if transport.is_closing() else OpeningLimit(transport),
+            incoming=IncomingBytes(transport, pong=SERVER_PONG, count_max=OPENING_BYTES_MAX),
         )
         try:
             await serve(stream)

@@ -108,6 +108,9 @@ class StreamSession(Generic[FrameKind]):
     def peer_id(self) -> str:
         return self._stream.peer_id
 
+    def bytes_received(self) -> int:
+        return 0 if self._socket is None else self._socket.incoming.count
+
     async def send(self, frame: FrameKind, /) -> None:
         try:
             await self._stream.stream.write(frame)

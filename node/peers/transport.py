@@ -72,6 +72,9 @@ class Session(Protocol[FrameKind_contra]):
     def peer_id(self) -> str:
         """The peer's node id."""
 
+    def bytes_received(self) -> int:
+        """Grows while a frame is still arriving. Always 0 if the transport sees only complete frames."""
+
     async def send(self, frame: FrameKind_contra, /) -> None:
         """Return when the transport has accepted the frame (flow control). Raises SessionEnded."""
 

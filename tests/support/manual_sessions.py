@@ -45,6 +45,7 @@ class ManualSession(Generic[FrameKind]):
 
     def __init__(self, peer_id: str) -> None:
         self.sent: list[FrameKind] = []
+        self.arrived_bytes = 0
         self.is_closed = False
         self.is_broken = False
         self.accepts_frames = asyncio.Event()
@@ -54,6 +55,9 @@ class ManualSession(Generic[FrameKind]):
     @property
     def peer_id(self) -> str:
         return self._peer_id
+
+    def bytes_received(self) -> int:
+        return self.arrived_bytes
 
     async def send(self, frame: FrameKind, /) -> None:
         await self.accepts_frames.wait()

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from msgspec import Struct
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
-from ..._internal.backoff import longest_pause_s
+from ..._internal.backoff import longest_pause_s, transfer_allowance_s
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
@@ -427,6 +427,7 @@ class Call(ABC, Generic[Result]):
             self._must_go_on = True
         if error.reason in TIMEOUTS:
             self._attempt_timeout_s *= 2
+            self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
         if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
             self._tried.add(self._address)
         has_untried = self._context.routing.has_untried

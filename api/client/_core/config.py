@@ -15,7 +15,8 @@ class ClientConfig:
     attempt_timeout_s: float = 1.0
     """The timeout for the first attempt at a Get, Set or Delete. It doubles after each attempt that times out.
 
-    A higher value lets a hung node delay calls for longer. A lower value discards slow responses.
+    A higher value lets a hung node delay calls for longer. A lower value discards slow responses. The retry
+    of a large request gets another second for every 256 KiB.
     """
 
     bulk_attempt_timeout_s: float = 3.0

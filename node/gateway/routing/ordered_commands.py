@@ -56,7 +56,8 @@ async def run_in_order(
             some = commands[start : start + ORDERED_COMMANDS_MAX]
             for command in some:
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
-            attempted = await attempt_in_order(router, group, some, router.retry_policy.timeout_s(deadline))
+            timeout_s = router.retry_policy.timeout_s(deadline, size_bytes=sum(len(each.operations) for each in some))
+            attempted = await attempt_in_order(router, group, some, timeout_s)
             unsettled.update(position for position, each in enumerate(attempted, start) if may_be_applied(each))
             for outcome in attempted:
                 if not isinstance(outcome, Applied) or outcome.outcome[0] not in FINAL_VERDICTS:

@@ -3,7 +3,7 @@
 import random
 from dataclasses import dataclass
 
-from ....api._internal.backoff import longest_pause_s
+from ....api._internal.backoff import longest_pause_s, transfer_allowance_s
 from ....api.errors import InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ....ring.topology import SYSTEM_GROUP, partition_of_group
 from ...peers.exchange import RequestLost
@@ -39,10 +39,11 @@ class RetryPolicy:
         self.clock = clock
         self._rng = rng
 
-    def timeout_s(self, deadline: float, unanswered: int = 0) -> float:
-        """The timeout of an attempt that starts now, after `unanswered` attempts without an answer."""
+    def timeout_s(self, deadline: float, unanswered: int = 0, *, size_bytes: int = 0) -> float:
+        """The timeout of an attempt that starts now and writes `size_bytes`, after `unanswered` ones without answer."""
         left_s = max(0.001, deadline - self.clock.now())
-        return longest_pause_s(unanswered, self._config.attempt_s_max, left_s)
+        first_s = self._config.attempt_s_max + transfer_allowance_s(size_bytes)
+        return longest_pause_s(unanswered, first_s, left_s)
 
     async def pause(self, failures: int, deadline: float) -> bool:
         """Pause after a failed attempt; `failures` is the number of failed attempts before it.
@@ -91,7 +92,8 @@ class Attempts:
 
     def timeout_s(self) -> float:
         """The timeout of the next attempt."""
-        return self._policy.timeout_s(self._deadline, self._unanswered)
+        size_bytes = 0 if self._command is None else len(self._command.operations)
+        return self._policy.timeout_s(self._deadline, self._unanswered, size_bytes=size_bytes)
 
     @property
     def remaining_s(self) -> float:

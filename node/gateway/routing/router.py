@@ -157,7 +157,7 @@ class Router:
                 request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
                 if self.journeys.traceparents:
                     self.journeys.prepare(request, deadline)
-                reply = await self.request(leader, group, request, attempts.timeout_s())
+                reply = await self.request(leader, group, request, attempts.timeout_s(), deadline)
                 answer, rows = reply.read, rows_in(reply, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
                 return ReadAnswer(rows, answer.term, answer.log_time_ms)
@@ -203,7 +203,7 @@ class Router:
                         await warm_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
                         return self.groups.read_stale(group, keys, bytes_max)
                     request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
-                    reply = await self.request(replica, group, request, attempts.timeout_s())
+                    reply = await self.request(replica, group, request, attempts.timeout_s(), deadline)
                     answer = reply.read
                     behind_ms = answer.behind_ms if answer.HasField("behind_ms") else None
                     return ReadAnswer(rows_in(reply, keys, bytes_max), answer.term, answer.log_time_ms, behind_ms)
@@ -278,7 +278,8 @@ class Router:
         raise ClaimsNeeded, and therefore goes through the `Submitter`.
         """
         proposal, began_at = self._proposal(group, command, deadline), self.clock.now()
-        self._start_attempts(proposal.target, (proposal,), self.retry_policy.timeout_s(deadline))
+        timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=len(command.operations))
+        self._start_attempts(proposal.target, (proposal,), timeout_s)
         try:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
@@ -308,7 +309,8 @@ class Router:
         by_leader: dict[str, list[Proposal]] = {}
         for proposal in proposals:
             by_leader.setdefault(proposal.target, []).append(proposal)
-        timeout_s = self.retry_policy.timeout_s(deadline)
+        size_bytes = sum(len(each.command.operations) for each in proposals)
+        timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=size_bytes)
         for leader, some in by_leader.items():
             for start in range(0, len(some), COMMANDS_PER_REQUEST_MAX):
                 self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s)
@@ -470,14 +472,22 @@ class Router:
         except PEER_ERRORS as failure:
             return FailedAttempt(proposal, failure, began_at)
 
-    async def request(self, node_id: str, group: int, request: Request, timeout_s: float) -> Reply:
-        """Send a request to another node and return its reply. Raises the error that the reply stands for."""
-        reply = await self._send(node_id, request, timeout_s)
+    async def request(
+        self, node_id: str, group: int, request: Request, timeout_s: float, deadline: float = 0.0
+    ) -> Reply:
+        """Send a request to another node and return its reply. Raises the error that the reply stands for.
+
+        With a `deadline`, a reply that is already arriving may take until then.
+        """
+        overtime_s = deadline - self.clock.now() - timeout_s if deadline else 0.0
+        reply = await self._send(node_id, request, timeout_s, overtime_s)
         if reply.WhichOneof("body") == "failure":
             raise from_failure(reply.failure, group)
         return reply
 
-    def _send(self, node_id: str, request: Request, timeout_s: float) -> "asyncio.Future[Reply]":
+    def _send(
+        self, node_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+    ) -> "asyncio.Future[Reply]":
         """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
         if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
@@ -485,8 +495,8 @@ class Router:
             relay = self._relay_to(node_id)
             if relay is not None:
                 relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
-                return self._exchange.request(relay, relayed, timeout_s)
-        return self._exchange.request(node_id, request, timeout_s)
+                return self._exchange.request(relay, relayed, timeout_s, overtime_s)
+        return self._exchange.request(node_id, request, timeout_s, overtime_s)
 
     async def relay(self, request: Request) -> Reply:
         """Pass a request of another node on to the node that it names, and the reply back.

@@ -81,7 +81,10 @@ async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: fl
 async def ask_node(
     question: Question, node: str, groups: Sequence[int], timeout_s: float, deadline: float = 0.0
 ) -> Refusals:
-    """Ask one node once. The router learns from its refusals whom to ask next. `deadline` names a traced request."""
+    """Ask one node once. The router learns from its refusals whom to ask next.
+
+    `deadline` names a traced request, and limits the wait for a large reply.
+    """
     router = question.router
     try:
         if node == router.node_id:
@@ -89,7 +92,7 @@ async def ask_node(
         else:
             while True:
                 request = router.journeys.prepare(question.request(groups), deadline)
-                reply = await router.request(node, groups[0], request, timeout_s)
+                reply = await router.request(node, groups[0], request, timeout_s, deadline)
                 if not question.is_pending(reply) or router.clock.now() >= deadline:
                     break
             refusals = question.take(node, groups, reply)

@@ -56,6 +56,10 @@ class Network:
         self.rng = rng
         self.trace = trace
         self.conditions = NetworkConditions()
+        self.bytes_per_s: dict[str, float] = {}
+        """The machines whose frames and snapshots have a limited bandwidth in each direction (bandwidth.py)."""
+        self.busy_until: dict[tuple[str, str], float] = {}
+        self.bytes_carried = 0
         self._loop = loop
         self._blocked: dict[tuple[str, str, Channel], None] = {}
         self._context = copy_context()

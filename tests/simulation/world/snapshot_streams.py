@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
 from xxhash import xxh3_64_hexdigest
@@ -15,6 +16,7 @@ from xxhash import xxh3_64_hexdigest
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ringhold.node.peers.transport import SessionEnded, SnapshotRefused
 
+from .bandwidth import Flow
 from .network import KEEPALIVE_S, Channel, Network
 
 if TYPE_CHECKING:
@@ -51,6 +53,9 @@ class SnapshotStream:
     _held_until: float = 0.0
     _received: "deque[StreamItem | SessionEnded]" = field(default_factory=deque)
     _item_received: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def __post_init__(self) -> None:
+        self._flow = Flow(self.network, self.source.machine, self.target.machine, lambda: not self.is_severed)
 
     def begin(self) -> None:
         """Send the request."""
@@ -121,7 +126,8 @@ class SnapshotStream:
                 network.trace.count("snapshot cut off")
                 self.sever(NOTICE_S)
         self._arrival = max(self._arrival, network.now + network.delay_s()) + network.conditions.chunk_s
-        network.at(self._arrival, self._arrive, parcel)
+        size = len(parcel) if isinstance(parcel, bytes) else 0
+        network.at(self._arrival, self._flow.carry, size, partial(self._arrive, parcel))
 
     def _arrive(self, parcel: StreamItem) -> None:
         if self.is_severed:

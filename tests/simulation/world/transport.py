@@ -9,6 +9,7 @@ their contract allows.
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import product
 from typing import Any, TypeAlias
 
@@ -28,6 +29,7 @@ from ringhold.node.peers.transport import (
 )
 from ringhold.node.runtime.supervisor import Supervisor
 
+from .bandwidth import Flow
 from .loop import Process
 from .network import KEEPALIVE_S, Channel, Network
 from .snapshot_streams import SnapshotStream
@@ -128,6 +130,7 @@ class Session:
         self._is_open = False
         self._is_lost = False
         self._arrival = 0.0
+        self._flow = Flow(self._network, transport.machine, peer.machine, self._is_up)
         self._held: list[bytes] = []
         self._keepalive: asyncio.TimerHandle | None = None
 
@@ -138,6 +141,13 @@ class Session:
     @property
     def channel(self) -> Channel:
         return self._connection.channel
+
+    def _is_up(self) -> bool:
+        is_blocked = self._network.is_blocked(self.transport.machine, self.peer.machine, self.channel)
+        return not (is_blocked or self._connection.is_severed)
+
+    def bytes_received(self) -> int:
+        return self._connection.other(self)._flow.bytes_arrived
 
     async def send(self, frame: AnyFrame, /) -> None:
         if self._is_lost:
@@ -217,7 +227,7 @@ class Session:
 
     def _arrive_later(self, encoded: bytes) -> None:
         self._arrival = max(self._arrival, self._network.now + self._network.delay_s())
-        self._network.at(self._arrival, self._arrive, encoded)
+        self._network.at(self._arrival, self._flow.carry, len(encoded), partial(self._arrive, encoded))
 
     def _arrive(self, encoded: bytes) -> None:
         if self._connection.is_severed:

@@ -7,7 +7,7 @@ import pytest
 from support.manual_sessions import disturb, numbered_request, reply_to, running_peers
 from support.virtual_time import eventually, run_ready_tasks, virtual_time
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Frame, Reply
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Frame, Reply, Request
 from ringhold.node.peers.exchange import ExchangeConfig, RequestLost, RequestNotSent
 from ringhold.node.peers.sessions import FLUSH_S_MAX
 
@@ -343,3 +343,17 @@ async def test_a_request_that_fails_unexpectedly_is_answered() -> None:
         await eventually(lambda: session.sent)
         assert [reply.failure.reason for reply in session.sent[0].replies] == ["UNKNOWN"]
         assert peers.request_errors == ["request of b"]
+
+
+@pytest.mark.parametrize(("arriving_s", "fails_after_s"), [(0, 1), (1.8, 2.5), (9, 4)])
+@virtual_time
+async def test_overtime_lasts_only_while_a_frame_arrives(arriving_s: float, fails_after_s: float) -> None:
+    """A silent peer gets none, and an endless frame does not extend the deadline."""
+    async with running_peers() as peers:
+        session, loop = peers.connect(), asyncio.get_running_loop()
+        began = loop.time()
+        for tenth in range(1, int(10 * arriving_s)):
+            loop.call_later(tenth / 10, setattr, session, "arrived_bytes", tenth)
+        with pytest.raises(RequestLost):
+            await peers.exchange.request(session.peer_id, Request(), 1, overtime_s=3)
+        assert loop.time() - began == pytest.approx(fails_after_s)

@@ -21,7 +21,7 @@ class End:
         self.given_up = 0
         self.links = Links(clock=LoopClock(), publish=self.changes.append)
         self.links.set_peers(["peer"])
-        self.sessions = {carrier: self.links.session_began("peer", carrier) for carrier in Carrier}
+        self.sessions = {carrier: self.links.session_began("peer", carrier, lambda: 0) for carrier in Carrier}
         self.generation, self.number = 1, 0
         self.is_heard = True
 
@@ -95,7 +95,7 @@ async def test_a_session_that_stays_closed_breaks_the_link() -> None:
     async with link() as (a, b):
         a.sessions[Carrier.RAFT].is_open = False
         await pass_time(0.3)
-        session = a.links.session_began("peer", Carrier.RAFT)
+        session = a.links.session_began("peer", Carrier.RAFT, lambda: 0)
         await pass_time(2)
         assert a.changes == b.changes == []
         session.is_open = False

@@ -5,8 +5,9 @@ from contextlib import suppress
 
 import pytest
 from aiohttp.test_utils import RawTestServer
+from support.virtual_time import eventually
 
-from ringhold.node.peers import raft_websocket
+from ringhold.node.peers import incoming_bytes, raft_websocket
 from ringhold.node.peers.raft_websocket import connect, make_client_session, raft_route
 
 
@@ -73,3 +74,30 @@ async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
         await is_done.wait()
         assert stream.is_writable
     assert received == messages
+
+
+@pytest.mark.parametrize("sender", ["opener", "acceptor"])
+async def test_a_part_of_a_message_is_counted_and_answered(monkeypatch, sender):
+    """So both ends know that the connection is alive, although a ping would wait behind the message."""
+    monkeypatch.setattr(incoming_bytes, "PONG_EVERY_BYTES", 100)
+    ends, is_done = {}, asyncio.Event()
+
+    async def serve(stream):
+        ends["acceptor"] = stream
+        await is_done.wait()
+
+    async with (
+        asyncio.timeout(30),
+        RawTestServer(raft_route(serve).handler) as server,
+        make_client_session() as client,
+        connect(client, f"127.0.0.1:{server.port}", timeout_factor=10) as ends["opener"],
+    ):
+        sending, (receiving,) = ends.pop(sender), ends.values()
+        header = b"\x82\xf8\0\0\0\0" if sender == "opener" else b"\x82\x78"  # of 120 bytes
+        sending._transport.write(header + bytes(100))
+        await eventually(lambda: sending.incoming.count)
+        assert receiving.incoming.count == len(header) + 100
+        sending._transport.write(bytes(20))
+        await receiving.write(await receiving.read())
+        assert await sending.read() == bytes(120)
+        is_done.set()
