@@ -78,7 +78,7 @@ RETRY_S = 0.2
 """Interval for repeating a ReadIndex round, and an APPEND to a member that must respond in its new support epoch."""
 
 PROBE_RETRY_S = 1.0
-"""A probe without a response within this time is lost."""
+"""A probe without a response within this time is repeated, without its entries."""
 
 SNAPSHOT_OFFER_INTERVAL_S = 1.0
 
@@ -531,12 +531,16 @@ class Replica(Generic[Pending]):
             self._forget_leader(now)
 
     def probe_member(self, node: str, now: float) -> Ready[Pending] | None:
-        """Probes a member that may lack entries, unless it was contacted just before. Only a leader does this."""
+        """Probes a member that may lack entries, unless it was contacted just before. Only a leader does this.
+
+        Unacknowledged entries may still be in transit, and repeating them would swamp a slow link. The probe follows
+        them in the session, so the member rejects it if they were lost.
+        """
         progress = self._progress_of(node)
         if progress is None or now - progress.sent_at < self._retry_s or self._lacks_entries_for(progress):
             return None
-        progress.restart_probe()
-        self._replicate_to(node, progress, now)
+        if not progress.is_lost:
+            self._ask_for_response(node, progress, now)
         return self._take_ready()
 
     # Messages
@@ -1218,9 +1222,10 @@ class Replica(Generic[Pending]):
         if self._lacks_entries_for(progress):
             self._offer_snapshot(node, progress, now)
         elif progress.is_probing:
-            if not progress.is_paused or idle_s >= PROBE_RETRY_S * self.support.timeout_factor:
-                progress.is_paused = False
+            if not progress.is_paused:
                 self._replicate_to(node, progress, now)
+            elif idle_s >= PROBE_RETRY_S * self.support.timeout_factor and not progress.is_lost:
+                self._ask_for_response(node, progress, now)  # the entries of the first probe may still be in transit
         elif self._supported_until(state, node) <= now and self.support.is_alive(node, now):
             if idle_s >= self._retry_s:
                 self._replicate_to(node, progress, now)

@@ -122,6 +122,9 @@ class Support:
         self._support_from: dict[str, SupportFrom] = {}
         self._heartbeats_sent_at: dict[str, dict[int, float]] = {}
         self._refusing_leadership: set[str] = set()
+        self.backlog_until = -inf
+        """Until when heartbeats say that Raft messages queue up on their way here (replication/inbox.py)."""
+        self.peers_with_backlog: set[str] = set()
         self.may_clock_stop = False
         """Whether this node runs with `reads = quorum`."""
         self._stoppable_clocks: set[str] = set()
@@ -168,6 +171,7 @@ class Support:
             fallen_behind=now < self.fallen_behind_until,
             usual_sync_us=ceil(self.usual_sync_s * 1e6),
             clock_may_stop=self.may_clock_stop,
+            has_backlog=now < self.backlog_until,
         )
         if self.is_disk_full:
             heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
@@ -199,6 +203,7 @@ class Support:
                 self.usual_syncs_s[peer] = heartbeat.usual_sync_us / 1e6
             else:
                 self.usual_syncs_s.pop(peer, None)
+            update_membership(self.peers_with_backlog, peer, is_in=heartbeat.has_backlog)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
             if heartbeat.disk_full:
                 reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)

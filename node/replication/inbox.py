@@ -23,6 +23,12 @@ from .pending import (
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
 
+BACKLOG_DELAY_S = 0.5
+"""A frame that is older on arrival has waited in a queue. Its age includes up to one heartbeat interval."""
+
+BACKLOG_HOLD_S = 2.0
+"""How long a backlog is reported. It must bridge the time between two large frames, and delays leadership returns."""
+
 
 class RaftInbox:
     """The `RaftReceiver` of a node (peers/raft_exchange.py)."""
@@ -63,6 +69,7 @@ class RaftInbox:
         sent_after = (
             self._support.heartbeat_sent_at(peer_id, last_received_heartbeat) if last_received_heartbeat else None
         )
+        is_late = sent_after is not None and now - sent_after > BACKLOG_DELAY_S * self._support.timeout_factor
         for message in messages:
             replica = self._replicas.get(message.group)
             if (
@@ -81,14 +88,21 @@ class RaftInbox:
             entries = None
             if message.kind == APPEND:
                 entries = decode_entries(message)
+                # Committed entries beyond these are still waiting at the leader.
+                is_late |= bool(entries) and message.commit > entries[-1].index
                 try:
                     self._parse_commands(replica, entries)
                 except UnknownCommand as error:
-                    if (skipped := self._unreadable_limit.admit(peer_id, now)) is not None:
-                        figures = {"group": message.group, "leader": peer_id, "error": str(error), "skipped": skipped}
-                        self._write_loop.publish(ReplicaStatusChanged("entries_unreadable", figures))
+                    self._report_unreadable(peer_id, message.group, error, now)
                     continue
             self._write_loop.carry_out(replica, replica.step(peer_id, message, now, sent_after, entries))
+        if is_late:
+            self._support.backlog_until = now + BACKLOG_HOLD_S
+
+    def _report_unreadable(self, peer_id: str, group: int, error: UnknownCommand, now: float) -> None:
+        if (skipped := self._unreadable_limit.admit(peer_id, now)) is not None:
+            figures = {"group": group, "leader": peer_id, "error": str(error), "skipped": skipped}
+            self._write_loop.publish(ReplicaStatusChanged("entries_unreadable", figures))
 
     def _parse_commands(self, replica: Replica[PendingCommand], entries: Iterable[Entry]) -> None:
         """Raises UnknownCommand if this version can't apply one of the entries. Skips those that are committed here."""

@@ -116,15 +116,19 @@ class LeaderTransfers:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
-        is_due = self._not_before.get(replica.group, 0.0) <= now and preferred not in self._support.unsteady_links
+        is_due = self._not_before.get(replica.group, 0.0) <= now and self._is_responsive(preferred)
         return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
 
+    def _is_responsive(self, node: str) -> bool:
+        """All groups share a node's sessions and CPU, so a backlog in any of them would delay its commits (P6)."""
+        return node not in self._support.unsteady_links and node not in self._support.peers_with_backlog
+
     def _best_target(self, replica: Replica[Any], now: float) -> str | None:
-        """The target with the longest log, if possible with a steady link. If several are equal, the preferred one."""
+        """The target with the longest log, if possible a responsive one. If several are equal, the preferred one."""
         targets = [node for node in replica.configuration.voting_nodes if self._is_transfer_target(replica, node, now)]
         if not targets and not replica.is_healthy:
             targets = self._unwilling_targets(replica, now)
-        targets = [node for node in targets if node not in self._support.unsteady_links] or targets
+        targets = [node for node in targets if self._is_responsive(node)] or targets
         preferred = self.preferred_leaders.get(replica.group)
         return max(targets, key=lambda node: (replica.match_index(node), node == preferred), default=None)
 

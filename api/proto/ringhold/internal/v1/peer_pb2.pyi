@@ -56,7 +56,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "usual_sync_us", "disk_stalled", "fallen_behind")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "usual_sync_us", "disk_stalled", "fallen_behind")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -78,6 +78,7 @@ class Heartbeat(_message.Message):
     DISK_ROOM_FOR_DELETES_FIELD_NUMBER: _ClassVar[int]
     MAY_REST_FIELD_NUMBER: _ClassVar[int]
     CLOCK_MAY_STOP_FIELD_NUMBER: _ClassVar[int]
+    HAS_BACKLOG_FIELD_NUMBER: _ClassVar[int]
     USUAL_SYNC_US_FIELD_NUMBER: _ClassVar[int]
     DISK_STALLED_FIELD_NUMBER: _ClassVar[int]
     FALLEN_BEHIND_FIELD_NUMBER: _ClassVar[int]
@@ -102,10 +103,11 @@ class Heartbeat(_message.Message):
     disk_room_for_deletes: int
     may_rest: bool
     clock_may_stop: bool
+    has_backlog: bool
     usual_sync_us: int
     disk_stalled: bool
     fallen_behind: bool
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ...) -> None: ...
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
@@ -218,7 +220,7 @@ class SnapshotRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "file_share")
+    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "file_share")
     VIEW_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -228,6 +230,7 @@ class SnapshotChunk(_message.Message):
     IS_URGENT_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_OUTRUN_FIELD_NUMBER: _ClassVar[int]
     FILE_SHARE_FIELD_NUMBER: _ClassVar[int]
     view: int
     state: bytes
@@ -238,8 +241,9 @@ class SnapshotChunk(_message.Message):
     is_urgent: bool
     disk_bytes: int
     remaining_bytes: int
+    is_outrun: bool
     file_share: FileShare
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
 
 class FileShare(_message.Message):
     __slots__ = ("engine", "bytes")
