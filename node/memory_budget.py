@@ -54,7 +54,7 @@ class MemoryBudget:
 
     @property
     def changed_key_bytes(self) -> int:
-        """The keys that all snapshots of a node must send again. They pile up only while a stream stands still."""
+        """The keys that all snapshots of a node must send again. They pile up while a stream is stalled or outrun."""
         return self.total_bytes // 16
 
     @property

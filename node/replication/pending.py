@@ -201,9 +201,9 @@ class CommandAdmission:
         self.is_closed = True
         self._idle.set()
 
-    def has_old_commands(self, now: float) -> bool:
-        """Whether it is worth looking for abandoned commands."""
-        return bool(self._pending) and now - next(iter(self._pending.values())).proposed_at > ABANDONED_AFTER_S
+    def has_old_commands(self, now: float, age_s: float = ABANDONED_AFTER_S) -> bool:
+        """Whether a command has waited this long. By default, whether it is worth looking for abandoned ones."""
+        return bool(self._pending) and now - next(iter(self._pending.values())).proposed_at > age_s
 
     def drop(self, pending: PendingCommand) -> None:
         """Stop counting an abandoned command that was not appended."""

@@ -1,4 +1,4 @@
-"""Slows the writers of a group while they outrun its copy, as a last resort.
+"""Slows the writers of a group while they outrun its repair (precedence.py), as a last resort.
 
 Chunks that make up for writes are urgent, and wait for no rate limit. So writers outrun a copy only if the network, the
 target or this event loop can't go faster. They then get half of the stream. See docs/internals/consensus.md.
@@ -64,7 +64,7 @@ class Brake:
             self._release()
 
     def reset(self) -> None:
-        """The copy has caught up with the writers, or its stream has ended."""
+        """The copy has caught up with the writers or is no repair, or its stream has ended."""
         self._is_hurrying = False
         self._lead = 0.0
         self._release()

@@ -1,7 +1,7 @@
 """The keys that a live copy must send again.
 
-They pile up while its stream is broken. Merged into ranges, the keys of random writes would soon cover the whole group.
-So they are compressed instead, to about a tenth of their size in a set. Pure.
+They pile up while its stream is broken or outrun. Merged into ranges, the keys of random writes would soon cover the
+whole group. So they are compressed instead, to about a tenth of their size in a set. Pure.
 """
 
 import zlib

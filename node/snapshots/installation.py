@@ -27,6 +27,7 @@ class HoldReason(StrEnum):
     NO_LEADER = "NO_LEADER"
     ABORTED = "ABORTED"
     REPEATING = "REPEATING"
+    OUTRUN = "OUTRUN"
 
 
 class Obstacle(NamedTuple):
@@ -87,6 +88,8 @@ class Installation:
     received: RecentRate = field(default_factory=RecentRate)
     gained: RecentRate = field(default_factory=RecentRate)
     """Without the rows that are sent again, which bring the end no nearer."""
+    outrun_since: float | None = None
+    """Set while the source reports that writes outrun the transfer."""
 
     @property
     def request(self) -> SnapshotRequest:

@@ -16,7 +16,6 @@ from ..replication.replica_sizes import size_on
 from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from ..runtime.clock import Clock
-from ..runtime.events import EventLog
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
@@ -26,6 +25,7 @@ from .installation import HoldReason, Installation, InstallCounts, Obstacle, Sna
 from .progress import describe_copy
 from .source import COPY_KEEP_S
 from .throttle import SnapshotThrottle
+from .transfer_log import TransferLog
 
 INSTALLS_MAX = 2
 """Installations that run at the same time on a node. Other groups wait."""
@@ -88,7 +88,7 @@ class SnapshotInstaller:
         fetch: FetchSnapshot,
         clock: Clock,
         throttle: SnapshotThrottle,
-        log: EventLog,
+        log: TransferLog,
         disk_reserve: Reserve,
     ) -> None:
         self._engine = engine
@@ -176,9 +176,7 @@ class SnapshotInstaller:
             self.counts.completed += 1
             need.is_met = True
             need.last_failure = "the leader no longer had the log after it"  # or no further attempt follows
-            duration_s = round(self._clock.now() - started_at, 3)
-            figures = {"rows": installation.rows, "bytes": installation.bytes, "duration_s": duration_s}
-            self._log("snapshot_completed", group=group, source=installation.source, **figures)
+            self._log.completed(installation, self._clock.now() - started_at)
         finally:
             if group in self._reservations:
                 self._reservations.pop(group).release()
@@ -198,8 +196,14 @@ class SnapshotInstaller:
         if isinstance(reason, NoRoom):
             need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
         if installation.state is not None:
-            source = installation.source
-            self._log("snapshot_aborted", group=group, source=source, rows=installation.rows, reason=str(reason))
+            self._log.aborted(installation, str(reason))
+
+    def _note_outrun(self, installation: Installation, chunk: SnapshotChunk) -> None:
+        if not chunk.is_outrun:
+            installation.outrun_since = None
+        elif installation.outrun_since is None:
+            installation.outrun_since = self._clock.now()
+            self._log.outrun(installation)
 
     async def _release(self, installation: Installation) -> None:
         """Let the source forget a live copy. If that fails, it does so after `COPY_KEEP_S`."""
@@ -256,6 +260,7 @@ class SnapshotInstaller:
                     await self._begin(installation)
                 worked_s += await self._write(installation, batch, size)
                 installation.count_rates(chunk, remaining_before, self._clock.now())
+                self._note_outrun(installation, chunk)
                 await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
             self._finish(installation)
             # Everything has arrived. Read the end of the stream, or the source keeps a view for a resumption.
@@ -285,8 +290,7 @@ class SnapshotInstaller:
             file_ratio=max(1, estimated_bytes) / max(1, installation.disk_bytes),
             reuses_space=self._engine.reuses_space_at_once,
         )
-        figures = {"source": installation.source, "index": index}
-        self._log("snapshot_started", group=group, replica=installation.replica_id, **figures)
+        self._log.started(installation, index)
         need.begin(self._clock.now())
         replica_set.begin_install(group)
         await self._delete_partial_rows(installation)

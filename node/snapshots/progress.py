@@ -14,6 +14,8 @@ STALLED_S = 60.0
 STALLED_ATTEMPTS = 3
 """One failure explains a second attempt. A copy that loops receives data all the time, so only this reveals it."""
 
+OUTRUN_REMEDY = "write less for a while, or give its source and target more bandwidth, CPU or disk throughput"
+
 
 def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
     """`running` is the installation that has begun to write, if there is one."""
@@ -36,7 +38,11 @@ def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, 
     copy.bytes_total = running.bytes + running.remaining_bytes
     copy.bytes_per_s = round(running.received.bytes_per_s(now))
     gained_per_s = running.gained.bytes_per_s(now)
-    if idle_s < HELD_S and gained_per_s >= 1 and running.remaining_bytes:
+    if idle_s < HELD_S and running.outrun_since is not None:
+        copy.is_stalled |= now - running.outrun_since >= STALLED_S
+        copy.reason = HoldReason.OUTRUN
+        copy.message = f"writes outrun the transfer: {OUTRUN_REMEDY}"
+    elif idle_s < HELD_S and gained_per_s >= 1 and running.remaining_bytes:
         copy.remaining_s = ceil(running.remaining_bytes / gained_per_s)
     return copy
 

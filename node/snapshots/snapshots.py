@@ -8,6 +8,7 @@ from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller
 from .pace import SnapshotPacer
 from .source import SnapshotSource
 from .throttle import SnapshotThrottle
+from .transfer_log import TransferLog
 
 
 class Snapshots:
@@ -16,12 +17,12 @@ class Snapshots:
     def __init__(self, *, context: NodeContext, replication: Replication, fetch: FetchSnapshot) -> None:
         engine, clock, rate = context.engine, context.clock, context.settings.snapshot_bytes_per_s_max
         self._supervisor = context.supervisor
+        self._topology_store = context.topology_store
         self._installer_tasks: list[asyncio.Task[None]] = []
         self.pace = SnapshotPacer(replication.command_latency, clock.now())
         sending, receiving = (SnapshotThrottle(clock=clock, bytes_per_s_max=rate, pacer=self.pace) for _ in range(2))
         self.source = SnapshotSource(
-            replica_set=replication.replica_set,
-            write_loop=replication.write_loop,
+            replication=replication,
             clock=clock,
             rng=context.rng,
             throttle=sending,
@@ -33,9 +34,15 @@ class Snapshots:
             fetch=fetch,
             clock=clock,
             throttle=receiving,
-            log=context.log,
+            log=TransferLog(
+                log=context.log, warn=context.warn, target=context.settings.node.name, name_of=self._name_of
+            ),
             disk_reserve=replication.admission.reserve,
         )
+
+    def _name_of(self, node_id: str) -> str:
+        node = self._topology_store.topology.node(node_id)
+        return node.name if node else node_id
 
     def start(self) -> None:
         self._supervisor.spawn("snapshot_source", self.source.run())

@@ -9,14 +9,15 @@ from dataclasses import dataclass, field
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
-from ..replication.replicas import ReplicaSet
-from ..replication.write_loop import WriteLoop
+from ..replication.replication import Replication
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import ViewClosed, WriteBatch
 from .brake import Brake
 from .live_copy import LiveCopy
+from .precedence import Precedence
+from .race import Race
 from .throttle import SnapshotThrottle
 from .view_copy import ViewCopy
 
@@ -43,8 +44,11 @@ class ServedCopy:
     state_machine: StateMachine
     """Only write cycles change the rows, as long as the replica has this one."""
     brake: Brake
+    race: Race
     stream: object = field(default_factory=object)
     """Identifies the stream that reads the copy. An earlier stream is refused."""
+    is_repair: bool = False
+    """As of the last chunk."""
     bytes_sent: int = 0
     kept_until: float | None = None
     """None while a stream is reading."""
@@ -57,16 +61,16 @@ class SnapshotSource:
     def __init__(
         self,
         *,
-        replica_set: ReplicaSet,
-        write_loop: WriteLoop,
+        replication: Replication,
         clock: Clock,
         rng: random.Random,
         throttle: SnapshotThrottle,
         changed_bytes_max: int,
     ) -> None:
         """`changed_bytes_max` is the memory for the changed keys of all copies."""
-        self._replica_set = replica_set
-        self._write_loop = write_loop
+        self._replica_set = replication.replica_set
+        self._write_loop = replication.write_loop
+        self._precedence = Precedence(replication)
         self._clock = clock
         self._rng = rng
         self._throttle = throttle
@@ -82,8 +86,8 @@ class SnapshotSource:
 
     @property
     def outrun_copies(self) -> int:
-        """The number of snapshots for which writers are slowed down."""
-        return sum(served.brake.has_priority for served in self._copies.values())
+        """The number of snapshots that writes outrun, whether the writers or the snapshots wait."""
+        return sum(served.brake.has_priority or served.race.is_outrun for served in self._copies.values())
 
     async def run(self) -> None:
         """Close copies that were not resumed in time, until cancelled."""
@@ -123,6 +127,7 @@ class SnapshotSource:
                 served.bytes_sent += size
                 self.bytes_sent += size
                 await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
+                await self._yield_to_writers(served)
         finally:
             if served.stream is stream:
                 served.brake.reset()
@@ -130,6 +135,13 @@ class SnapshotSource:
                 served.kept_until = self._clock.now() + (COPY_KEEP_S if is_live else VIEW_KEEP_S)
                 if is_last and not is_live:  # such a target releases nothing
                     self._close(served, "it is complete")
+
+    async def _yield_to_writers(self, served: ServedCopy) -> None:
+        if served.is_repair or served.group not in self._replica_set.replicas:
+            return
+        are_delayed = self._precedence.are_writers_delayed(served.group, self._clock.now())
+        if pause_s := served.race.next_pause_s(are_writers_delayed=are_delayed):
+            await self._clock.sleep(pause_s)
 
     def _next_chunk(self, served: ServedCopy) -> SnapshotChunk:
         """Raises SnapshotRefused, which ends the stream with a reason."""
@@ -147,12 +159,18 @@ class SnapshotSource:
             self._close(served, f"a row of a snapshot is damaged: {error}")
             self._replica_set.rebuild_from_peers(group, served.closed_because)
             raise SnapshotRefused(SnapshotRefusal.DAMAGED, served.closed_because) from error
+        served.is_repair = self._precedence.is_repair(group, served.peer_id, self._clock.now())
         if isinstance(copy, ViewCopy):
             self._replica_set.report_snapshot_progress(group, served.peer_id, copy.applied_index)
             return chunk
         self._replica_set.report_snapshot_progress(group, served.peer_id, served.state_machine.state.applied_index)
-        chunk.is_urgent = chunk.is_urgent or served.brake.has_priority
-        served.brake.count_sent(is_urgent=chunk.is_urgent and not chunk.is_last)
+        served.race.count_sent(self._clock.now(), is_urgent=chunk.is_urgent)
+        if served.is_repair:
+            chunk.is_urgent = chunk.is_urgent or served.brake.has_priority
+            served.brake.count_sent(is_urgent=chunk.is_urgent and not chunk.is_last)
+        else:
+            served.brake.reset()
+            chunk.is_outrun = served.race.is_outrun
         chunk.disk_bytes = self._replica_set.disk_bytes(group)
         chunk.file_share.CopyFrom(self._replica_set.sizes.file_share(group))
         chunk.remaining_bytes = copy.walk.remaining_bytes(chunk.disk_bytes)
@@ -162,11 +180,13 @@ class SnapshotSource:
         held_bytes: dict[ServedCopy, int] = {}
         for served in self._copies.values():
             if isinstance(served.copy, LiveCopy):
-                served.brake.count_written(served.copy.note(batch))
+                chunks = served.copy.note(batch)
+                served.brake.count_written(chunks)
+                served.race.count_written(chunks)
                 held_bytes[served] = served.copy.changed.packed_bytes
         if sum(held_bytes.values()) > self._changed_bytes_max:
             largest = max(held_bytes, key=held_bytes.__getitem__)
-            self._close(largest, "more keys have changed during the interruption than the source can keep in memory")
+            self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
 
     def _open(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
         """A new copy for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
@@ -191,7 +211,9 @@ class SnapshotSource:
             copy = ViewCopy(copy_id=copy_id, group=group, view=engine.snapshot())
         self._write_loop.observe_batch = self._note
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
-        served = ServedCopy(copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake)
+        served = ServedCopy(
+            copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake, Race(self._clock.now())
+        )
         self._copies[copy_id] = served
         return served
 

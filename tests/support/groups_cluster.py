@@ -22,6 +22,7 @@ from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.pace import SnapshotPacer
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
+from ringhold.node.snapshots.transfer_log import TransferLog
 from ringhold.node.statemachine.contract import initial_state
 from ringhold.node.statemachine.topology import stage_initial_system_group
 from ringhold.node.storage.engine import WriteBatch
@@ -184,10 +185,13 @@ class GroupsCluster:
         replication.liveness.set_peers(self.other_ids(node_id))
         replication.transfers.preferred_leaders = dict.fromkeys(self._group_ids, self._node_ids[0])
         pace = SnapshotPacer(replication.command_latency, self.clock.now())
+
+        def log(event: str, /, **figures: object) -> None:
+            self.events.append((node_id, event, figures))
+
         source = SnapshotSource(
-            write_loop=replication.write_loop,
+            replication=replication,
             changed_bytes_max=1024 * 1024,
-            replica_set=replication.replica_set,
             clock=self.clock,
             rng=Random(node_id),
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
@@ -198,7 +202,7 @@ class GroupsCluster:
             fetch=wire.fetch_snapshot,
             clock=self.clock,
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
-            log=lambda event, /, **figures: self.events.append((node_id, event, figures)),
+            log=TransferLog(log=log, warn=log, target=node_id, name_of=str),
             disk_reserve=Reserve(0),
         )
         wire.serve_snapshots(source)

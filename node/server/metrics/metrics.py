@@ -283,7 +283,7 @@ class NodeCollector:
         yield counter("ringhold_snapshots_installed", "Snapshots installed.", counts.completed)
         yield counter("ringhold_snapshots_aborted", "Snapshots whose installation was aborted.", counts.aborted)
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
-        outrun = "Snapshots being sent for which writers are slowed down, because they would outrun them."
+        outrun = "Snapshots being sent that writes outrun. A repair throttles the writers, and a move waits."
         yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_copies)
         yield from copy_metrics(installer.copies())
         now, latency = self._clock.now(), self._node.replication.command_latency

@@ -1,0 +1,47 @@
+"""Decides who waits when writers and a snapshot transfer compete: writers for a repair, otherwise the transfer (P22).
+
+See docs/internals/consensus.md.
+"""
+
+from ...ring.topology import NodeState
+from ..raft.standing import Standing
+from ..raft.support import SYNCS_PER_RESPONSE
+from ..replication.replication import Replication
+
+LATE_COMMIT_S = 0.35
+"""Half the delay at which leaders refuse writes (runtime/backlog_limit.py), because the chunks in transit still add to
+it. Lower: a cluster that is merely busy moves no data."""
+
+BACKLOG_BYTES_MIN = 256 * 1024
+"""Fewer pending bytes do not wait for bandwidth. Their node may be short of CPU, and a move may be the remedy."""
+
+
+class Precedence:
+    """Answers for the source of transfers, which need not be the leader."""
+
+    def __init__(self, replication: Replication) -> None:
+        self._replicas = replication.replica_set.replicas
+        self._membership_changes = replication.membership_changes
+        self._admission = replication.admission
+
+    def is_repair(self, group: int, target: str, now: float) -> bool:
+        """Whether the group has lost a working voter that it needs.
+
+        Growing to more voters is no loss. Neither is a joining node that falls behind again after its promotion.
+        """
+        replica, topology = self._replicas[group], self._membership_changes.topology
+        voters = replica.configuration.voting_nodes
+        # A follower can't see that the target has no rows.
+        failed = [node for node in voters if node == target or replica.standing_of(node, now) is not Standing.WORKING]
+        replaced = [learner.node_id for learner in replica.configuration.learners if learner.loss_generation]
+        lost = {*failed, *replaced}
+        if not lost or topology is None:
+            return bool(lost)
+        joining = {node.id for node in topology.nodes if node.state is NodeState.JOINING}
+        return bool(lost - joining) and len(voters) - len(failed) < len(topology.targets_of(group))
+
+    def are_writers_delayed(self, group: int, now: float) -> bool:
+        """Whether writes queue up on this node, as they do when transfers take the bandwidth of its followers."""
+        admission, support = self._admission, self._replicas[group].support
+        late_s = LATE_COMMIT_S * support.timeout_factor + SYNCS_PER_RESPONSE * support.usual_sync_s
+        return admission.pending_bytes >= BACKLOG_BYTES_MIN and admission.has_old_commands(now, late_s)

@@ -1,0 +1,142 @@
+"""Large messages, joins and catching up over links with little bandwidth (P6, P13, P22)."""
+
+import asyncio
+from math import inf
+
+import pytest
+from simulation.world import machines
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.health import leader_of
+from simulation.world.machines import PARTITIONS, Machine
+from simulation.world.network import Channel
+from support.virtual_time import pass_time
+
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.raft.states import LogBounds
+from ringhold.node.snapshots import race
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+pytestmark = pytest.mark.long
+
+TEN_MBIT = 1_250_000
+
+
+@pytest.fixture(autouse=True)
+def _production_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machines, "LOG", LogBounds())
+    monkeypatch.setattr(machines, "SNAPSHOT_BYTES_PER_S_MAX", 0)
+
+
+def keys_in(partition: int) -> list[bytes]:
+    return [key for key in (b"%d" % number for number in range(400)) if partition_of(key, PARTITIONS) == partition]
+
+
+def leader_first(cluster: FaultFreeCluster, partition: int) -> list[Machine]:
+    leader = leader_of(group_of_partition(partition), cluster.machines)
+    return sorted(cluster.machines, key=lambda machine: machine.node_id != leader.node_id)
+
+
+def elections(cluster: FaultFreeCluster) -> int:
+    return sum(machine.node.replication.transfers.leaderships_gained for machine in cluster.machines)
+
+
+async def write(cluster: FaultFreeCluster, gateway: Machine, key: bytes, size: int, timeout_s: float = 10) -> None:
+    request = kv_pb2.SetRequest(key=key, value=bytes(size))
+    await cluster.run_on(gateway.name, lambda node: node.gateway.mutate(request, gateway.clock.now() + timeout_s))
+
+
+async def limit_all_links(cluster: FaultFreeCluster, bytes_per_s: float) -> None:
+    await cluster.simulator.wait_until_healthy()
+    await pass_time(2)  # until the preferred leaders lead
+    cluster.simulator.network.bytes_per_s = {machine.name: bytes_per_s for machine in cluster.machines}
+
+
+def test_the_largest_value_crosses_each_slow_link_once() -> None:
+    """Forwarded, replicated twice and read back, it causes neither a retry nor an election."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await limit_all_links(cluster, 0.75 * TEN_MBIT)
+        gateway, key, before = leader_first(cluster, 0)[1], keys_in(0)[0], elections(cluster)
+        await write(cluster, gateway, key, MIB)
+        request = kv_pb2.GetRequest(key=key)
+        record = await cluster.run_on(gateway.name, lambda node: node.gateway.get(request, gateway.clock.now() + 10))
+        await pass_time(1)
+        assert len(record.value) == MIB
+        assert elections(cluster) == before
+        assert cluster.simulator.network.bytes_carried < 4.2 * MIB
+
+    run_without_faults(scenario)
+
+
+def test_a_link_that_dies_within_a_message_is_noticed_as_soon_as_any() -> None:
+    """Heartbeats still pass, so only the missing bytes reveal it."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await limit_all_links(cluster, TEN_MBIT)
+        leader, follower, _ = leader_first(cluster, 0)
+        broken = follower.node.replication._support.broken_links
+        writing = asyncio.ensure_future(write(cluster, leader, keys_in(0)[0], MIB))
+        await pass_time(1.2)
+        assert not broken
+        cluster.simulator.network.block(leader.name, follower.name, Channel.RAFT)
+        await pass_time(0.85)
+        assert broken == {leader.node_id}
+        await writing
+
+    run_without_faults(scenario)
+
+
+def test_a_returning_node_gets_the_log_once_and_leads_only_afterwards() -> None:
+    """Its other partitions catch up at once, but their commits would queue behind the log if it led them."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        leader, _, late = leader_first(cluster, 0)
+        group, network = group_of_partition(0), cluster.simulator.network
+        await late.stop()
+        for key in keys_in(0)[:32]:
+            await write(cluster, leader, key, 256 * KIB)
+        missed = leader_of(group, cluster.machines).commit_index
+        network.bytes_per_s[late.name] = TEN_MBIT
+        late.boot()
+        await cluster.wait_until(lambda: late.is_ready and late.node.replication.transfers.leaderships_gained > 0)
+        assert late.node.replication.replica_set.replicas[group].commit_index >= missed
+        assert network.bytes_carried < 8.5 * MIB
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("bottleneck", ["target", "source"])
+def test_a_join_that_writes_outrun_waits_and_says_so(bottleneck: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No write is late, also if the transfer shares the leader's link with it. The join ends once writes allow."""
+    monkeypatch.setattr(race, "WINDOW_S", 3.0)
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        network, first = cluster.simulator.network, cluster.machines[0]
+        joining = await cluster.join()
+        for machine in cluster.machines:  # until there is data in a partition that moves
+            network.block(machine.name, joining.name, Channel.RAFT)
+        await pass_time(2)  # until the preferred leaders of the new topology lead
+        partition = next(each for each in range(PARTITIONS) if joining.node_id in cluster.topology.targets[each])
+        keys, leader = keys_in(partition)[:40], leader_first(cluster, partition)[0]
+        for key in keys:
+            await write(cluster, leader, key, 256 * KIB)
+        network.bytes_per_s = {joining.name: 0.6 * MIB} if bottleneck == "target" else {leader.name: 2.4 * MIB}
+        network.heal_all()
+        async with asyncio.TaskGroup() as writes:
+            for number in range(60):
+                writes.create_task(write(cluster, leader, keys[number * 7 % len(keys)], 256 * KIB, timeout_s=2))
+                await pass_time(0.25)
+        status = await cluster.run_on(first.name, lambda node: node.administration.status.status(inf))
+        (copy,) = [each for each in status.copies if each.partition == partition]
+        assert (copy.reason, copy.attempts) == ("OUTRUN", 1)
+        assert "write less" in copy.message
+        names = f"source_name={leader.name} target_name={joining.name}"
+        assert any("snapshot_outrun" in line and names in line for line in cluster.simulator.trace.lines)
+        network.bytes_per_s = {}
+        await cluster.wait_until_settled()
+
+    run_without_faults(scenario)
