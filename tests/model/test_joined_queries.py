@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import RingholdError, Set
 from ringhold.api._internal.wire import joining
-from ringhold.api.client._sender.core import calls, page_calls
+from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
 from ringhold.node.gateway.queries.execution.coverage import Coverage
 

@@ -15,8 +15,8 @@ from support.rivals import as_rival
 from support.virtual_time import end_tasks, eventually, pass_time
 
 from ringhold import AsyncClient, RingholdError
-from ringhold.api.client._sender.core.calls import AttemptFailed, Call, Event, ResponseReceived, SendRequest
-from ringhold.api.client._sender.core.client_core import ClientCore
+from ringhold.api.client._core.calls import AttemptFailed, Call, Event, ResponseReceived, SendRequest
+from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.kv_pb2 import TransactRequest
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
@@ -35,7 +35,7 @@ def virtual_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("transactions", "turns"):
         monkeypatch.setattr(f"ringhold.api.client._async.{module}.now_s", now)
     rng = Random(1)
-    monkeypatch.setattr("ringhold.api.client._sender.core.conflicts.random.SystemRandom", lambda: rng)
+    monkeypatch.setattr("ringhold.api.client._core.conflicts.random.SystemRandom", lambda: rng)
 
 
 class SimulatedConnections:

@@ -8,7 +8,7 @@ from support.virtual_time import run_ready_tasks
 
 from ringhold import AsyncClient
 from ringhold.api.client._async import connections
-from ringhold.api.client._sender.core.calls import SendRequest
+from ringhold.api.client._core.calls import SendRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
 
 

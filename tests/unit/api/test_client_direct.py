@@ -16,7 +16,7 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
 from ringhold.api._internal.wire import frames
-from ringhold.api.client._sender.core.routing import KnownNode
+from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.tls import make_context
 from ringhold.api.limits import MIB, Limits

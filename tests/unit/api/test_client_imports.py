@@ -13,7 +13,7 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 230
+MODULES_MAX = 232
 """It stands for the time of the import, which depends on the machine."""
 
 STANDARD_MODULES_MAX = {(3, 11): 125, (3, 12): 126, (3, 13): 126, (3, 14): 129}
@@ -44,7 +44,7 @@ def test_the_thread_that_opens_a_direct_connection_imports_nothing() -> None:
     """A fork would copy the lock of the module, and nobody would release it in the child."""
     program = """
 import _thread, socket, ringhold
-from ringhold.api.client._sender.core.routing import KnownNode
+from ringhold.api.client._core.routing import KnownNode
 with socket.socket() as refusing, ringhold.Client("127.0.0.1:1") as client:
     refusing.bind(("127.0.0.1", 0))
     client._sender.core.routing.nodes = {"127.0.0.1:1": KnownNode("c", "n", f"127.0.0.1:{refusing.getsockname()[1]}")}

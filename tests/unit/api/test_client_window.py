@@ -21,10 +21,10 @@ from ringhold import Client, RingholdError, Set, Touch
 from ringhold.api.client._async.flow import run_in_flow
 from ringhold.api.client._blocking import connections
 from ringhold.api.client._blocking import flow as blocking
-from ringhold.api.client._sender.core import calls, retry_budget, window
-from ringhold.api.client._sender.core.pages import Pages
-from ringhold.api.client._sender.core.window import Traffic
-from ringhold.api.client._sender.core.wire import query_request
+from ringhold.api.client._core import calls, retry_budget, window
+from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.window import Traffic
+from ringhold.api.client._core.wire import query_request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 CAPACITY = 100
