@@ -50,7 +50,8 @@ def test_image_is_that_of_this_version() -> None:
 
 def test_overlays_render(tmp_path: Path) -> None:
     """The guide's overlay and patch produce the names, the image and the domain that the guide describes."""
-    overlay, patch = [yaml.safe_load(block) for block in blocks("yaml", GUIDE.partition("### Overlays")[2])]
+    section = GUIDE.partition("### Overlays")[2].partition("\n## ")[0]
+    overlay, patch = [yaml.safe_load(block) for block in blocks("yaml", section)]
     (base,) = overlay.pop("resources")
     resources = render(write_overlay(tmp_path / "own", ROOT / base, **overlay, **patch))
     (container,) = of_kind(resources, "StatefulSet")[0]["spec"]["template"]["spec"]["containers"]
