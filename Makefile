@@ -36,6 +36,7 @@ ETCD_VERSION ?= 3.7.5
 MONGODB_VERSION ?= 7.0
 POSTGRESQL_VERSION ?= 18
 CHAOS ?=
+RUNBOOKS ?=
 INTEGRATIONS ?= $(sort $(wildcard tests/external/integrations/test_*.py))
 DEMO_SCALE ?=
 MUTANTS ?=
@@ -227,7 +228,7 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 	chart-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
 	kubernetes-test image-test test-other-python test-lowest test-newest \
 	test-properties sim sim-links sim-crashes sim-transactions \
-	upgrade-crashes power durability chaos openapi-check fuzz drill
+	upgrade-crashes power durability chaos runbooks-test openapi-check fuzz drill
 
 # The doses of `make release`. A stage that is not listed runs whole. CI runs test and test-long whole for each commit.
 ifeq ($(DOSE),small)
@@ -360,6 +361,10 @@ durability: installed ## Kill nodes under load and check every acknowledged writ
 .PHONY: chaos
 chaos: installed ## Network faults and hostile connections, on a real cluster; needs root (make chaos CHAOS="--help").
 	cd tests && ../$(CHECKS)/python -m chaos $(CHAOS)
+
+.PHONY: runbooks-test
+runbooks-test: installed ## Run the deployment guide and the maintenance runbooks as printed; needs root (RUNBOOKS="add heal").
+	cd tests && ../$(CHECKS)/python -m runbooks $(RUNBOOKS)
 
 .PHONY: backup-test
 backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba), and kill -9 of each party at each step.
