@@ -225,7 +225,7 @@ class LocalCluster:
             node.data_dir.mkdir(exist_ok=True)
             command = serve_command(node, self._nodes, node.data_dir.with_name(SECRET_FILE))
             self._processes[node.name] = ChildNode(
-                node, command=command, settings=self._settings, log_file=log_file(node)
+                node=node, command=command, settings=self._settings, log_file=log_file(node)
             )
         if failure := wait_for_start([self._processes[node.name] for node in nodes]):
             raise NodeNotReady(failure)

@@ -70,12 +70,11 @@ class ChildNode:
     """A node process, which starts at once. Its output is appended to `log_file`."""
 
     def __init__(
-        self, node: LocalNode, *, command: Sequence[str], settings: Mapping[str, object], log_file: Path
+        self, *, node: LocalNode, command: Sequence[str], settings: Mapping[str, object], log_file: Path
     ) -> None:
         self.node = node
         self._log_file = log_file
-        log_file.touch(FILE_MODE)
-        with log_file.open("ab") as log:
+        with open(log_file, "ab", opener=lambda name, flags: os.open(name, flags, FILE_MODE)) as log:
             self._process = subprocess.Popen(  # noqa: S603 (our own interpreter)
                 command,
                 stdin=subprocess.PIPE,  # closed when this process ends for any reason, which stops the node

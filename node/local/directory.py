@@ -90,7 +90,7 @@ class OpenDirectory:
         write_durably(token_file, self.token.encode())
         node = LocalNode(identity.name if identity else "local", self.grpc, self._http, self.path)
         command = serve_command(node, [node], secret_file)
-        return ChildNode(node, command=command, settings=settings, log_file=self.path / LOG_FILE)
+        return ChildNode(node=node, command=command, settings=settings, log_file=self.path / LOG_FILE)
 
     def close(self) -> None:
         """Stops the node, and unlocks the directory."""

@@ -180,7 +180,7 @@ class AsyncClient:
         if endpoints is None or (isinstance(endpoints, str) and endpoints.startswith(URL_SCHEME)):
             settings = environment_settings() if endpoints is None else url_settings(endpoints)
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
-        self._sender = AsyncSender(endpoints, tls=tls, token=token, timeout=timeout, config=config)
+        self._sender = AsyncSender(endpoints=endpoints, tls=tls, token=token, timeout=timeout, config=config)
         if asks_environment:
             REDIRECTS.add(self)
 

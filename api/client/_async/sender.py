@@ -47,8 +47,8 @@ class AsyncSender:
 
     def __init__(
         self,
-        endpoints: Sequence[str] | str,
         *,
+        endpoints: Sequence[str] | str,
         tls: Tls | bool,
         token: str | Callable[[], str] | None,
         timeout: Duration,
@@ -110,7 +110,9 @@ class AsyncSender:
         if target is None:
             return original
         timeout_s = core.call_timeout_s(None)
-        sender = AsyncSender(target.endpoints, tls=False, token=self._token, timeout=timeout_s, config=core.config)
+        sender = AsyncSender(
+            endpoints=target.endpoints, tls=False, token=self._token, timeout=timeout_s, config=core.config
+        )
         sender._target = target
         sender._original = original
         return sender

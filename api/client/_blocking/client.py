@@ -182,7 +182,7 @@ class Client:
         if endpoints is None or (isinstance(endpoints, str) and endpoints.startswith(URL_SCHEME)):
             settings = environment_settings() if endpoints is None else url_settings(endpoints)
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
-        self._sender = Sender(endpoints, tls=tls, token=token, timeout=timeout, config=config)
+        self._sender = Sender(endpoints=endpoints, tls=tls, token=token, timeout=timeout, config=config)
         if asks_environment:
             REDIRECTS.add(self)
 

@@ -48,8 +48,8 @@ class Sender:
 
     def __init__(
         self,
-        endpoints: Sequence[str] | str,
         *,
+        endpoints: Sequence[str] | str,
         tls: Tls | bool,
         token: str | Callable[[], str] | None,
         timeout: Duration,
@@ -111,7 +111,7 @@ class Sender:
         if target is None:
             return original
         timeout_s = core.call_timeout_s(None)
-        sender = Sender(target.endpoints, tls=False, token=self._token, timeout=timeout_s, config=core.config)
+        sender = Sender(endpoints=target.endpoints, tls=False, token=self._token, timeout=timeout_s, config=core.config)
         sender._target = target
         sender._original = original
         return sender

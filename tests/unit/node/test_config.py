@@ -370,6 +370,7 @@ def test_flags_of_serve() -> None:
         "stateful_set",
         "peers_service",
         "first_users_dir",
+        "owner_token_file",
         "kubernetes_api",
         "kubernetes_account",
     }
