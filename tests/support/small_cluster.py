@@ -63,7 +63,9 @@ class FaultyExchange:
     def is_connected(self, peer_id: str) -> bool:
         return peer_id not in self._cluster.cut_off and self._cluster.network.connected(self._node_id, peer_id)
 
-    def request(self, peer_id: str, request: Request, timeout_s: float) -> asyncio.Future[Reply]:
+    def request(
+        self, peer_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+    ) -> asyncio.Future[Reply]:
         asked = Request()
         asked.CopyFrom(request)
         asked.timeout_ms = max(1, int(timeout_s * 1000))
