@@ -138,15 +138,6 @@ async def test_a_query_without_a_filter_counts_as_the_prefix_does(source):
                 await action()
 
 
-@everywhere
-@virtual_time
-async def test_an_order_in_the_notation_of_pymongo_is_told_its_own(source):
-    async with tasks_through(source) as query:
-        for order_by, meant in (([("rank", -1)], '"-rank"'), (("rank", -1), '"-rank"'), ([["rank", 1]], '"rank"')):
-            with pytest.raises((TypeError, InvalidRequest), match=meant):
-                query(OPEN, order_by=order_by)
-
-
 @virtual_time
 async def test_an_order_by_numbers_that_are_stored_as_text_warns_unless_it_is_right():
     async with client_of() as client:

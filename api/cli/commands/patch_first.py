@@ -2,6 +2,7 @@
 
 from typing import Annotated
 
+from ..._internal.indexes.sort_orders import joined_orders
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode
 from ..index_hints import warnings_as_notes
@@ -39,7 +40,8 @@ def patch_first(
     """
     merge = merge_of(fields, edits)
     with options.connect() as client, warnings_as_notes():
-        record = client.query(wanted, order_by=order_by, **selected.arguments()).patch_first(merge, **edits.arguments())
+        query = client.query(wanted, order_by=joined_orders(order_by), **selected.arguments())
+        record = query.patch_first(merge, **edits.arguments())
     if record is None:
         raise CommandFailed("no record matches", ExitCode.NOT_FOUND)
     options.show(record_view(record))

@@ -3,6 +3,7 @@
 import os
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
+from ..._internal.indexes.sort_orders import joined_orders
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_hints import warnings_as_notes
@@ -71,7 +72,9 @@ def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOp
     from ...client._core.query_pages import criteria_of, query_request
 
     check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
-    request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
+    request = query_request(
+        criteria_of(wanted, **keys.arguments()), joined_orders(shown.order_by), shown.fields or None
+    )
     with options.connect() as client, warnings_as_notes():
         options.show(guarded_view(*records_and_token(sender_of(client), request, shown.limit)))
 
@@ -118,7 +121,7 @@ def query_records(
         results: Query[Record | bytes] = client.query(
             wanted,
             **keys.arguments(),
-            order_by=shown.order_by,
+            order_by=joined_orders(shown.order_by),
             limit=shown.limit,
             offset=shown.offset or 0,
             page_token=shown.page_token,

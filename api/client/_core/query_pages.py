@@ -7,8 +7,9 @@ from typing import Any, cast
 from xxhash import xxh32_digest
 
 from ....ring.feature_levels import SORT_LEVEL
-from ..._internal.arguments import Text, check_bool, check_int, check_str, to_bytes, wrong_type
+from ..._internal.arguments import Text, check_bool, check_int, to_bytes
 from ..._internal.filters.parsing import filter_text, parse_filter
+from ..._internal.indexes.sort_orders import order_fields
 from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
@@ -36,19 +37,6 @@ def criteria_of(
         if not criteria.hash_tag:
             raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
     return criteria
-
-
-def order_fields(order_by: OrderBy | None) -> list[str]:
-    if order_by is None or isinstance(order_by, str):
-        return [] if order_by is None else [order_by]
-    if not isinstance(order_by, list | tuple):
-        raise wrong_type("order_by", 'a field like "-created", or a list of them', order_by)
-    for each in (order_by, *order_by):
-        match cast("object", each):
-            case [str(name), int(direction)]:  # as in PyMongo
-                meant = f'a field like "{"-" if direction < 0 else ""}{name[:100]}"'
-                raise wrong_type("a field in order_by", f"{meant}, with its direction as a sign", each)
-    return [check_str("a field in order_by", each) for each in order_by]
 
 
 def query_request(

@@ -4,6 +4,7 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType, field
 
+from ....api._internal.indexes.sort_orders import order_fields
 from ....api.errors import InvalidRequest, Reason
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..methods import QUERIES
@@ -38,7 +39,10 @@ async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFi
     if body.keep_ttl and body.ttl_s is not None:
         raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
     request = PatchFirstRequest(
-        criteria=criteria_of_body(body), order_by=body.order_by, edits=edits_of(body), **given.identity_fields()
+        criteria=criteria_of_body(body),
+        order_by=order_fields(body.order_by),
+        edits=edits_of(body),
+        **given.identity_fields(),
     )
     response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))

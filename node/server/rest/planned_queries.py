@@ -5,8 +5,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, UnsetType
 
 from ....api._internal.documents.json_forms import parse_token, token_text
-from ....api._internal.indexes.index_definitions import FIELDS_MAX
-from ....api._internal.indexes.index_fields import split_field_list
+from ....api._internal.indexes.sort_orders import split_order
 from ....api._internal.wire.positions import OFFSET_MAX
 from ....api.errors import Reason
 from ....api.proto.ringhold.v1 import queries_pb2
@@ -117,7 +116,7 @@ async def read_page(call: RestCall, given: PlannedParameters, wanted: bytes) -> 
     request.explain = given.explain
     request.with_read_token = given.read_token
     if given.order_by is not None:
-        request.order_by.extend(split_field_list(utf8(given.order_by, "order_by"), FIELDS_MAX))
+        request.order_by.extend(split_order(utf8(given.order_by, "order_by")))
     if given.fields is not None:
         request.fields.extend(utf8(given.fields, "fields").split(","))
     page = await call.run(request)

@@ -4,6 +4,7 @@ import json
 from typing import Final
 
 from .....api._internal.documents.json_forms import parse_token, token_text
+from .....api._internal.indexes.sort_orders import split_order
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import queries_pb2
 from ..texts import key_text
@@ -56,7 +57,7 @@ async def page_with_matches(visit: Visit, request: queries_pb2.QueryRequest) -> 
 async def matches(visit: Visit) -> RenderedPage:
     request = queries_pb2.QueryRequest(
         criteria=typed_criteria(visit),
-        order_by=[path for each in visit.text("order").split(",") if (path := each.strip())],
+        order_by=[each for each in split_order(visit.text("order")) if each],
         limit=ROWS_MAX,
         page_token=parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN),
         explain=True,
