@@ -18,6 +18,7 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch
 from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api.client._models.model_conditions import ObjectTests
 from ringhold.api.client._models.model_filters import stored_filter
 from ringhold.api.client._models.model_selections import PlannedSelection
 from ringhold.api.client._models.model_shards import keys_of
@@ -324,3 +325,30 @@ async def test_one_value_of_the_shard_key_asks_one_partition():
         for wanted, index in (({"rank": 1, "is_open": True}, "open_by_rank"), ({"rank": 1}, "by_rank")):
             explained = await tickets.query(wanted).explain()
             assert (explained.index, explained.matches) == (index, 2)
+
+
+class Item(BaseModel):
+    kind: str = "book"
+
+
+class Basket(BaseModel):
+    items: list[Item]
+
+
+@pytest.mark.parametrize(
+    "operators",
+    [
+        {"$all": ["book", "disc"]},
+        {"$in": ["disc"], "$nin": ["book"]},
+        {"$gt": "c", "$lt": "c"},
+        {"$eq": "disc", "$regex": "^B", "$options": "i"},
+    ],
+)
+def test_a_default_in_a_list_can_meet_one_part_of_a_condition(operators):
+    """The evaluator of the nodes and the evaluator of objects agree."""
+    for wanted in ({"items.kind": operators}, {"items.kind": {"$not": operators}}):
+        translated = parse_filter(stored_filter(Basket, wanted))
+        holds = ObjectTests(Basket).of_filter(wanted)
+        for items in ([], [{}], [{"kind": "disc"}], [{}, {"kind": "disc"}]):
+            stored = json.dumps({"items": items}).encode()
+            assert translated.matches(stored) == holds(Basket(items=items)), (wanted, items)

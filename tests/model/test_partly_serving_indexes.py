@@ -72,7 +72,7 @@ async def test_a_query_warns_if_only_its_filter_of_0_3_is_served(condition):
         assert any("compares what is stored" in str(each.message) for each in caught)
 
 
-@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*Version 0.3.0 has declared it")
+@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*earlier version has declared it")
 @virtual_time
 async def test_check_lists_what_the_declared_filter_leaves_out_while_the_index_has_that_of_0_3():
     tagged = {"tag": {"$exists": True}}
@@ -135,7 +135,7 @@ async def test_an_index_serves_where_all_branches_allow_it(index, wanted):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*Version 0.3.0 has declared it")
+@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*earlier version has declared it")
 @virtual_time
 async def test_check_lists_a_missed_field_of_a_record_that_only_the_declared_filter_takes():
     untagged = {"tag": {"$exists": False}}

@@ -5,10 +5,11 @@ records, model_selections.py widens it. It also says which fields are no arrays,
 bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for a filter that is none.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 from decimal import Decimal
+from itertools import dropwhile
 from typing import Any
 from uuid import UUID
 
@@ -108,6 +109,31 @@ def _has_other_sources(steps: Sequence[Step], operators: Written) -> bool:
     return False
 
 
+def _one_by_one(operators: Written) -> Iterator[Written]:
+    """Each operator alone, except that `$options` stays with its `$regex`."""
+    for name, argument in operators.items():
+        if name == "$regex":
+            yield {each: operators[each] for each in (name, "$options") if each in operators}
+        elif name != "$options" or "$regex" not in operators:
+            yield {name: argument}
+
+
+def _single_tests(operators: Written) -> Iterator[Written]:
+    """The parts of a condition that different elements of an array may meet.
+
+    >>> list(_single_tests({"$all": [1, 2], "$not": {"$gt": 3}}))
+    [{'$eq': 1}, {'$eq': 2}, {'$gt': 3}]
+    """
+    for operator in _one_by_one(operators):
+        match operator:
+            case {"$not": dict(negated)}:
+                yield from _single_tests(negated)
+            case {"$all": list(values)}:
+                yield from (each if has_operators(each) else {"$eq": each} for each in values)
+            case _:
+                yield operator
+
+
 def _check_is_stored_alike(field: FieldDescriptor, name: str, given: Any) -> None:
     """Raises NotStored unless an operator in PLAIN finds in a record of the model what it finds in the object."""
     if name != "$exists" and field.is_written_by_code:
@@ -204,14 +230,14 @@ class Translation:
 
     def of_steps(self, taken: Sequence[tuple[str, Step]], steps: Sequence[Step], operators: Written) -> Written:
         """The operators on the rest of a path, after the names that were `taken` for its first steps."""
-        if not _has_other_sources(steps, operators):
+        all_steps = [*(step for _, step in taken), *steps]
+        if not any(_has_other_sources(steps, each) for each in self._tests_in(all_steps, operators)):
             names = [*(name for name, _ in taken), *(step.names[0] for step in steps)]
-            all_steps = [*(step for _, step in taken), *steps]
             no_arrays = {} if BOUNDS.isdisjoint(operators) else self._no_arrays(names, all_steps)
             return {".".join(names): operators, **no_arrays}
         parent = ".".join(name for name, _ in taken)
         if taken and taken[-1][1].is_array and not steps[0].is_position:
-            return all_of([self._in_elements(parent, steps, name, each) for name, each in operators.items()])
+            return self._all_in_elements(parent, steps, operators)
         step = steps[0]
         holds_if_missing = _holds(steps, operators, {})
         branches = []
@@ -230,6 +256,13 @@ class Translation:
             branches.append({parent: ABSENT if taken[-1][1].is_position else None})
         return {"$or": branches}
 
+    def _tests_in(self, steps: Sequence[Step], operators: Written) -> list[Written]:
+        """The default of one element can meet one part of a condition, and another element the rest."""
+        in_elements = list(dropwhile(lambda step: not step.is_array, steps))[1:]
+        if any(step.has_default for step in in_elements):
+            return [operators, *_single_tests(operators)]
+        return [operators]
+
     def _is_object(self, taken: Sequence[tuple[str, Step]], inner: Step) -> Written:
         """None has no defaults. A required field tells an object from it in a way that lets an index serve."""
         names = [name for name, _ in taken]
@@ -237,23 +270,30 @@ class Translation:
             return {".".join(names): PRESENT if taken[-1][1].is_position else {"$ne": None}}
         return {".".join([*names, inner.sibling]): PRESENT, **self._no_arrays(names, [step for _, step in taken])}
 
-    def _in_elements(self, array: str, steps: Sequence[Step], name: str, argument: Any) -> Written:
+    def _all_in_elements(self, array: str, steps: Sequence[Step], operators: Written) -> Written:
+        return all_of([self._in_elements(array, steps, each) for each in _one_by_one(operators)])
+
+    def _in_elements(self, array: str, steps: Sequence[Step], operator: Written) -> Written:
         """One operator on a field of the objects in an array. Each of them has its own names, and lacks its own."""
+        name, argument = next(iter(operator.items()))
         negated = replace(self, is_negated=True)
         if name in OPPOSITES:
-            return {"$nor": [negated._in_elements(array, steps, OPPOSITES[name], argument)]}
+            return {"$nor": [negated._in_elements(array, steps, {OPPOSITES[name]: argument})]}
         if name == "$exists" and not argument:
-            return {"$nor": [negated._in_elements(array, steps, name, True)]}
+            return {"$nor": [negated._in_elements(array, steps, {name: True})]}
         if name == "$not":
-            return {"$nor": [all_of([negated._in_elements(array, steps, *each) for each in argument.items()])]}
+            return {"$nor": [negated._all_in_elements(array, steps, argument)]}
         if name == "$all" and argument:
-            each_one = [each if has_operators(each) else {"$eq": each} for each in argument]
-            return all_of([self._in_elements(array, steps, *item) for each in each_one for item in each.items()])
-        return {array: {"$elemMatch": self.of_steps((), steps, {name: argument})}}
+            return all_of([self._in_elements(array, steps, each) for each in _single_tests(operator)])
+        return {array: {"$elemMatch": self.of_steps((), steps, operator)}}
 
 
 class EarlierTranslation(Translation):
     """Version 0.3.0 has sent `$exists`, and the operands of a field with a serializer, as they were given."""
+
+    def _tests_in(self, steps: Sequence[Step], operators: Written) -> list[Written]:
+        """Up to version 0.4.0, a default counted only if it met the whole condition."""
+        return [operators]
 
     def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
         return operators

@@ -37,6 +37,7 @@ from .models import (
     ModelField,
     ModelMismatch,
     element_types,
+    has_wrapper,
     is_mapping,
     is_model,
     is_pydantic,
@@ -139,6 +140,7 @@ class ModelIndexField:
             conversion,
             parse_zone(zone) if zone and conversion is Conversion.DATETIME else None,
         )
+        self._has_wrapper = steps[-1].is_generic or has_wrapper(steps[-1].annotation)
         self._is_number = bool(self._kinds) and all(map(is_number, self._kinds))
         if self._is_number and reads_numbers_from_text([field for each in choices for field in each]):
             conversion = Conversion.NUMBER
@@ -153,6 +155,12 @@ class ModelIndexField:
         if not converts_alike or not are_alike(other.zone, written.zone) or len(other.steps) != len(written.steps):
             return False
         return all(own.member_names[0] in its.member_names for own, its in zip(written.steps, other.steps, strict=True))
+
+    def is_as_in_0_4(self, other: IndexField) -> bool:
+        """Version 0.4.0 declared no conversion for a type such as `Final[Decimal]`."""
+        if self._has_wrapper and other.conversion is None and self.written.is_typed:
+            other = replace(other, conversion=self.written.conversion, zone=self.written.zone)
+        return self.is_found_by(other)
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
@@ -345,6 +353,10 @@ class ModelIndex:
     def _has_same_filter(self, found: DeclaredIndex) -> bool:
         return by_name(found.filter or "") == by_name(self.definition.filter_text)
 
+    def _has_fields_of_0_4(self, found: DeclaredIndex) -> bool:
+        fields = definition_of(found).fields
+        return len(fields) == len(self.fields) and all(map(ModelIndexField.is_as_in_0_4, self.fields.values(), fields))
+
     def is_current(self, found: DeclaredIndex) -> bool:
         if has_other_zones(found, self.definition.texts):
             return False
@@ -369,8 +381,10 @@ class ModelIndex:
             effect = "It can be wrong for records that lack a field, or have a former name or a number as text"
         elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):
             effect = "Version 0.2.0 has declared it with a path that the records do not have, so it misses them"
+        elif is_alike and self._has_fields_of_0_4(found):
+            effect = "An earlier version has declared it without the conversion of a field, so it misses records"
         elif found.filter == self._earlier_filter_text and self.is_served_by(replace(found, filter=wanted.filter_text)):
-            effect = "Version 0.3.0 has declared it with a filter that tests what is stored, and not the objects"
+            effect = "An earlier version has declared it with a filter that tests what is stored, and not the objects"
         else:
             remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
             if found.prefix == wanted.prefix:

@@ -13,11 +13,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Raw
-from typing_extensions import is_typeddict
+from typing_extensions import ReadOnly, is_typeddict
 
 from ..._internal.documents.json_values import dumped_model
 from ..._internal.values.paths import names_of
@@ -58,6 +58,7 @@ class ModelField:
     other_names: tuple[str, ...] = ()
     is_excluded: bool = False
     is_computed: bool = False
+    is_generic: bool = False
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -146,7 +147,22 @@ def dataclass_fields(model: Any) -> Iterator[ModelField]:
         hints = {}
     for each in dataclasses.fields(model):
         is_required = each.default is each.default_factory is dataclasses.MISSING
-        yield ModelField(model, each.name, each.name, hints.get(each.name, Any), each.default, is_required)
+        hint = hints.get(each.name, Any)
+        annotation = as_inherited(model, each.name, hint)
+        yield ModelField(
+            model, each.name, each.name, annotation, each.default, is_required, is_generic=annotation != hint
+        )
+
+
+def as_inherited(model: Any, name: str, hint: Any) -> Any:
+    """The type of a field whose class derives from a generic one, such as `Box[Decimal]`."""
+    for base in vars(model).get("__orig_bases__", model.__bases__):
+        parent = get_origin(base) or base
+        if getattr(parent, "__dataclass_fields__", {}).get(name) is model.__dataclass_fields__[name]:
+            types = dict(zip(getattr(parent, "__parameters__", ()), get_args(base), strict=False))
+            inherited = as_inherited(parent, name, hint)
+            return substituted(inherited, types) if types else inherited
+    return hint
 
 
 def pydantic_field(model: Any, name: str, field: Any) -> ModelField:
@@ -175,6 +191,35 @@ def with_generated_alias(field: ModelField, within: Any) -> ModelField:
     return replace(field, stored_name=generator(field.name), other_names=(field.name,))
 
 
+def unwrapped(annotation: Any) -> Any:
+    """The type in a qualifier or a generic alias, or the bound of a type variable. None for other annotations.
+
+    >>> unwrapped(Final[int]), unwrapped(list[int])
+    (<class 'int'>, None)
+    """
+    origin = get_origin(annotation)
+    if origin in (Final, Required, NotRequired, ReadOnly):
+        return get_args(annotation)[0]
+    if isinstance(annotation, TypeVar):
+        return annotation.__bound__
+    if hasattr(origin, "__value__"):
+        return substituted(origin.__value__, dict(zip(origin.__type_params__, get_args(annotation), strict=False)))
+    return None
+
+
+def substituted(annotation: Any, types: Mapping[Any, Any]) -> Any:
+    """Replaces the type variables of an annotation."""
+    if isinstance(annotation, TypeVar):
+        return types.get(annotation, annotation)
+    variables = getattr(annotation, "__parameters__", ()) if get_origin(annotation) else ()
+    return annotation[tuple(types.get(each, each) for each in variables)] if variables else annotation
+
+
+def has_wrapper(annotation: Any) -> bool:
+    """Whether an annotation has a part that version 0.4.0 took for an unknown type."""
+    return unwrapped(annotation) is not None or any(map(has_wrapper, get_args(annotation)))
+
+
 def alternatives(annotation: Any) -> list[Any]:
     """The types that an annotation allows, without constraints, aliases and new types.
 
@@ -186,6 +231,8 @@ def alternatives(annotation: Any) -> list[Any]:
         return alternatives(get_args(annotation)[0])
     if origin in (Union, UnionType):
         return [kind for each in get_args(annotation) for kind in alternatives(each)]
+    if (inner := unwrapped(annotation)) is not None:
+        return alternatives(inner)
     for wrapped in ("__supertype__", "__value__"):
         if hasattr(annotation, wrapped):
             return alternatives(getattr(annotation, wrapped))
@@ -216,8 +263,8 @@ def annotation_parts(annotation: Any) -> list[Any]:
             waiting += get_args(each)
         elif hasattr(each, "__supertype__"):
             waiting.append(each.__supertype__)
-        elif hasattr(each, "__value__"):
-            waiting += [] if each in aliases else [each.__value__]  # an alias may refer to itself
+        elif (inner := unwrapped(each) or getattr(each, "__value__", None)) is not None:
+            waiting += [] if each in aliases else [inner]  # an alias may refer to itself
             aliases.append(each)
         else:
             parts.append(each)
