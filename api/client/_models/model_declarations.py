@@ -1,7 +1,10 @@
 """Reads the `__indexes__` of a model, and translates their fields and filters into those of stored records."""
 
+from contextlib import suppress
+
 from .._core.hints import warn_program
 from .model_computed import declared_computed, stored_computed
+from .model_constraints import ignored_constraints
 from .model_descriptors import NotStored
 from .model_filters import earlier_filter, stored_filter
 from .model_indexes import Index, ModelIndex
@@ -27,6 +30,9 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
         indexes[each.name] = ModelIndex(
             model=model, declared=each, name=name, prefix=prefix, filter_text=text, earlier_filter_text=earlier
         )
+    with suppress(NameError):  # a model may refer to a class that is defined later
+        if ignored := ignored_constraints(model):
+            warn_program(f"Ringhold ignores these declarations of {model.__name__}: {'; '.join(map(str, ignored))}")
     return indexes
 
 

@@ -251,12 +251,18 @@ def constructed(model: Any, arguments: Mapping[str, object]) -> Any:
     """A new, validated object. Nested objects may be given as dictionaries. Raises ModelMismatch."""
     try:
         if is_pydantic(model):
-            return model.model_validate(arguments, by_alias=True, by_name=True)
+            return validated_by_any_name(model, arguments)
         if is_pydantic_dataclass(model):
             return model(**arguments)
         return converted_by_msgspec(arguments, model)
     except (TypeError, ValueError) as error:
         raise mismatch(model, error) from error
+
+
+def validated_by_any_name(model: Any, value: object) -> Any:
+    is_sqlmodel = hasattr(model, "__sqlmodel_relationships__")  # its `model_validate` lacks these options
+    validate = model.__pydantic_validator__.validate_python if is_sqlmodel else model.model_validate
+    return validate(value, by_alias=True, by_name=True)
 
 
 def argument_name(field: ModelField) -> str:
@@ -280,7 +286,7 @@ def converted_by_hook(kind: Any, value: object) -> Any:
     except TypeError:
         if not is_pydantic(kind):
             raise
-    return kind.model_validate(value, by_alias=True, by_name=True)
+    return validated_by_any_name(kind, value)
 
 
 def initialized(value: Any) -> Any:

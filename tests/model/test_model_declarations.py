@@ -1,0 +1,82 @@
+"""A collection understands the type wrappers of a model, and reports the constraints that it ignores."""
+
+from dataclasses import dataclass, field, make_dataclass
+from decimal import Decimal
+from typing import Annotated, Final, Generic, TypeVar
+
+import msgspec
+import pytest
+from model.cluster import client_of
+from pydantic import BaseModel, Field
+from support.virtual_time import virtual_time
+from typing_extensions import TypeAliasType
+
+from ringhold import Index
+from ringhold.api.client._models.model_declarations import indexes_of_model
+
+T = TypeVar("T")
+Maybe = TypeAliasType("Maybe", T | None, type_params=(T,))
+BY_TOTAL = (Index("by_total", "total"),)
+
+
+def invoice_with(annotation):
+    return make_dataclass("Invoice", [("total", annotation)], namespace={"__indexes__": BY_TOTAL})
+
+
+@dataclass
+class Box(Generic[T]):
+    total: T
+
+
+class Price(Box[Decimal]):
+    __indexes__ = BY_TOTAL
+
+
+WRAPPED = [Final[Decimal], Final[Annotated[Decimal | None, ""]], Maybe[Decimal], TypeVar("Money", bound=Decimal)]
+
+
+@pytest.mark.parametrize("model", [*map(invoice_with, WRAPPED), Price])
+def test_an_index_converts_a_wrapped_type(model):
+    assert indexes_of_model(model, b"", "")["by_total"].definition.field_texts == ("total:number",)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_an_index_that_0_4_declared_for_a_final_field_warns_until_it_is_rebuilt():
+    async with client_of() as client:
+        await client.create_index("by_total", prefix="invoice/", fields=["total"])
+        invoices = client.collection(invoice_with(Final[Decimal]), prefix="invoice/")
+        await invoices.set("1", invoices.model(Decimal("19.90")))
+        with pytest.warns(UserWarning, match="without the conversion.*rebuild_indexes"):
+            await invoices.ensure_indexes(check_records=False)
+        await invoices.rebuild_indexes()
+        await invoices.ensure_indexes()
+        assert await invoices.query({"total": {"$gt": 5}}).count() == 1
+        assert await invoices.count_matches("by_total", Decimal("19.9")) == 1
+
+
+@dataclass
+class WithMetadata:
+    email: str = field(metadata={"unique": True})
+
+
+class WithExtras(BaseModel):
+    email: str = Field(json_schema_extra={"unique": True})
+
+
+class WithMeta(msgspec.Struct):
+    email: Annotated[str, msgspec.Meta(extra={"unique": True})]
+
+
+@pytest.mark.parametrize("model", [WithMetadata, WithExtras, WithMeta])
+def test_a_unique_field_warns_unless_an_index_enforces_it(model):
+    class Indexed(model):
+        __indexes__ = (Index("by_email", "email"),)
+
+    class Enforced(model):
+        __indexes__ = (Index("by_email", "email:caseless", unique=True),)
+
+    for each in (model, Indexed):
+        with pytest.warns(UserWarning, match="ignores .* the unique constraint on 'email'"):
+            indexes_of_model(each, b"", "")
+    assert indexes_of_model(Enforced, b"", "")["by_email"].definition.unique
