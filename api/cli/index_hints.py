@@ -64,20 +64,15 @@ def paths_in(value: object, above: str = "") -> Iterator[str]:
 
 @contextmanager
 def warnings_as_notes() -> Iterator[None]:
-    """Prints the warnings of the client without a place in the source code."""
-    with warnings.catch_warnings(record=True) as caught:
+    """Prints the warnings of the client at once, so before any confirmation, and without a place in the source."""
+
+    def show(message: Warning | str, *_: object, **__: object) -> None:
+        print_note(f"note: {message}")
+
+    with warnings.catch_warnings():
         warnings.simplefilter("always", UserWarning)
+        warnings.showwarning = show
         yield
-    for each in caught:
-        print_note(f"note: {each.message}")
-
-
-def note_similar_index(client: "Client", name: str) -> None:
-    """After a query without matches: to the cluster, an unknown name is an index without entries."""
-    with suppress(RingholdError):  # the query has succeeded, and an earlier release has no definitions
-        declared = [each.name for each in client.list_indexes(timeout=HINT_TIMEOUT_S)]
-        if name not in declared and (hint := did_you_mean(name, declared)):
-            print_note(f"note: no index {name!r} is declared{hint}")
 
 
 def did_you_mean(wrong: str, known: Sequence[str]) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import date
 from decimal import Decimal
+from time import time
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
 from uuid import UUID
 
@@ -63,7 +64,7 @@ EDIT_NAMES = ("add", "remove", "remove_where", "append", "add_missing", "minimum
 Filter: TypeAlias = Mapping[str, Any] | str
 """Conditions on the fields of JSON records in MongoDB's notation, such as {"age": {"$gte": 18}}, or their JSON text."""
 
-OrderBy: TypeAlias = str | Sequence[str]
+OrderBy: TypeAlias = str | Sequence[str | tuple[str, int | str]] | Mapping[str, int | str]
 """The fields that a query is sorted by, such as "name", or ["-year", "-title"] for a descending order."""
 
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
@@ -170,7 +171,7 @@ class Increment(Conditional):
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"by is {self.by}, it must fit into 64 bits")
         request.delta = self.by
         if self.ttl is not None:
-            request.ttl_ms = to_ttl_ms(self.ttl)
+            request.ttl_ms = checked_ttl_ms(self.ttl)
             request.condition.wrapped.SetInParent()  # a node that would ignore the TTL rejects this
 
 
@@ -187,7 +188,7 @@ class Touch(Conditional, Generic[Named_co]):
 
     def _fill(self: "Touch", request: kv_pb2.TouchRequest) -> None:
         request.key = to_bytes("key", self.key)
-        request.ttl_ms = 0 if self.ttl is None else to_ttl_ms(self.ttl)
+        request.ttl_ms = 0 if self.ttl is None else checked_ttl_ms(self.ttl)
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,7 +218,7 @@ class Patch(Conditional):
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
         if self.ttl is not None and self.keep_ttl:
-            request.ttl_ms = to_ttl_ms(self.ttl)
+            request.ttl_ms = checked_ttl_ms(self.ttl)
         if self._has_edits():
             self._fill_edits(request.edits)
             return
@@ -412,6 +413,17 @@ def check_edit_names(edits: Mapping[str, object]) -> None:
         raise TypeError(f"a patch has no option {min(unknown)!r} here; its edits are {', '.join(EDIT_NAMES)}")
 
 
+def checked_ttl_ms(ttl: Duration) -> int:
+    """Warns of a TTL that, read as a Unix time, lies within a year from now."""
+    ttl_ms = to_ttl_ms(ttl)
+    year_ms = 366 * 86_400_000
+    if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms:
+        from ._core.hints import warn_program  # it imports this module
+
+        warn_program("ttl looks like a Unix time, so the record expires in decades: pass the seconds from now")
+    return ttl_ms
+
+
 def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
     """For a patch that creates no record."""
     if ttl is not None:
@@ -447,7 +459,7 @@ def fill_set(
     request.key = to_bytes("key", key)
     request.value = to_bytes("value", value)
     if ttl is not None:
-        request.ttl_ms = to_ttl_ms(ttl)
+        request.ttl_ms = checked_ttl_ms(ttl)
     if keep_ttl is not False:
         request.keep_ttl = check_bool("keep_ttl", keep_ttl)
         request.condition.wrapped.SetInParent()  # a node that would ignore the option rejects this

@@ -222,6 +222,13 @@ class TransactionResult(Generic[Value]):
     succeeded: bool
     results: tuple[Record[Value] | int | None, ...]
 
+    def __bool__(self) -> bool:
+        if not self.succeeded:
+            from ._core.hints import warn_program  # a program without warnings starts faster
+
+            warn_program("a TransactionResult is true even if a comparison failed: test its `succeeded`")
+        return True
+
 
 @dataclass(frozen=True, slots=True)
 class Node(NodeDescriptor):

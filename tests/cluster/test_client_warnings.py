@@ -76,7 +76,8 @@ def test_a_condition_on_a_name_that_is_no_index(client, method):
 
     with pytest.warns(UserWarning, match="'email' in its conditions is not a declared index"):
         assert not ask(email="a")
-    client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
+    with pytest.warns(UserWarning, match="got no entries"):
+        client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
     assert not any([ask(email="a"), ask(warned=2), ask(**{"warned.age": 1})])
 
 

@@ -101,8 +101,8 @@ def test_mistyped_names_get_a_note(run):
         "index create by_town --prefix typo/ --field home.city --wait": "",
         "index create second --prefix typo/ --field home.cty": "did you mean 'home.city'?",
         "index create third --prefix typos/ --field home.city": "no key starts with 'typos/'",
-        "find by_twon Oslo": "did you mean 'by_town'?",
-        "count --index by_twon --group": "did you mean 'by_town'?",
+        "find by_twon Oslo": "try 'by_town'",
+        "count --index by_twon --group": "try 'by_town'",
         "find by_town Rome": "",
     }.items():
         done = run(*arguments.split())

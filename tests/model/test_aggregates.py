@@ -11,7 +11,10 @@ from support.virtual_time import virtual_time
 from ringhold import Index, InvalidRequest
 
 # Drawn calls make this mistake on purpose.
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:numbers are stored as text")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:.*sampled record"),
+]
 
 
 @dataclass

@@ -14,6 +14,7 @@ from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS
 # Drawn calls make these mistakes on purpose.
 pytestmark = pytest.mark.filterwarnings(
     "ignore:numbers are stored as text",
+    "ignore:.*sampled record",
     "ignore:nothing is found in index",
     "ignore:.*got no entries",
     "ignore:no matching record has the sort field",

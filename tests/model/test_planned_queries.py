@@ -22,7 +22,9 @@ from ringhold.api._internal.indexes.index_values import UntypedText
 # Drawn calls make this mistake on purpose.
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:.*got no entries"),
+    pytest.mark.filterwarnings(
+        "ignore:numbers are stored as text", "ignore:.*sampled record", "ignore:.*got no entries"
+    ),
 ]
 
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]

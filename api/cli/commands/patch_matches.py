@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 from ...errors import PartlyPatched
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, print_note
+from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import count_text, number_view, printable
 from ..parsers import RecordCommand
@@ -51,7 +52,7 @@ def patch_matches(
     dry_run, yes, resume = guards
     merge = merge_of(fields, edits)
     given = {**selected.arguments(), **edits.arguments()}
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         if dry_run or not (yes or resume is not None):
             count = client.patch_matches(wanted, merge, dry_run=True, **given)
             if dry_run or not count:

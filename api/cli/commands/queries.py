@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 from ..._internal.documents.json_forms import TypeName
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
-from ..index_hints import note_similar_index, warnings_as_notes
+from ..index_hints import warnings_as_notes
 from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
@@ -158,7 +158,7 @@ def scan_records(
     Give a prefix or a range of keys. If omitted, shows all records.
     """
     selection = keys.arguments()
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         results = client.scan(**selection, filter=filter, keys_only=keys_only, **paging.arguments())
         show_results(options.output, results, scan_view(results), "records", paging)
 
@@ -198,8 +198,6 @@ def count_records(
             count = client.count(**query) if index is None else client.count_matches(index, **query)
             view = number_view(count, count_text(count, "record" if index is None else "match"), {"count": count})
         options.show(view)
-        if index is not None and not count and options.output is OutputFormat.TABLE:
-            note_similar_index(client, index)
 
 
 @app.subcommand(
@@ -250,8 +248,6 @@ def find_records(
             match_table,
         )
         show_results(options.output, matches, view, "matches", paging)
-        if not matches.examined and options.output is OutputFormat.TABLE:
-            note_similar_index(client, name)
 
 
 @app.subcommand(

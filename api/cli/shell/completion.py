@@ -4,6 +4,7 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from threading import Thread
 from typing import Any
+from warnings import catch_warnings
 
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
 from prompt_toolkit.document import Document
@@ -40,7 +41,8 @@ class ClusterNames:
     def keys(self, prefix: bytes) -> list[bytes]:
         """The first keys with a prefix. If there are more, the last one follows, so that the common start is right."""
         try:
-            keys = list(self._client.scan(prefix=prefix, keys_only=True, limit=KEYS_MAX, timeout=self._wait_s))
+            with catch_warnings(action="ignore"):  # a half-typed prefix is not a mistake
+                keys = list(self._client.scan(prefix=prefix, keys_only=True, limit=KEYS_MAX, timeout=self._wait_s))
             if len(keys) == KEYS_MAX:
                 keys += self._client.scan(prefix=prefix, keys_only=True, limit=1, descending=True, timeout=self._wait_s)
         except RingholdError:

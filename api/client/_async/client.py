@@ -1,6 +1,6 @@
 """The client that programs create. See docs/reference/python.md."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from os import PathLike
@@ -103,6 +103,19 @@ from ..results import (
     WithPrevious,
 )
 from .admin import AsyncAdmin
+from .field_warnings import (
+    check_aggregate,
+    check_filter,
+    check_index_fields,
+    check_order_names,
+    check_page,
+    check_patch_of_key,
+    check_patches,
+    check_prefix,
+    check_watch,
+    explain_no_records,
+    has_negation,
+)
 from .iterators import AsyncMatches, AsyncResults
 from .paging import (
     PAUSES_S,
@@ -118,12 +131,11 @@ from .paging import (
 from .queries import AsyncQuery
 from .query_actions import AsyncStoredActions
 from .query_warnings import (
+    explain_index_name,
     explain_no_entries,
     explain_no_matches,
-    explain_no_records,
     explain_order,
     sample_values,
-    warn_of_dotted_names,
 )
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
@@ -418,7 +430,10 @@ class AsyncClient:
         See `set` for the conditions, `return_previous` and InDoubt.
         """
         mutation = Delete(key, request_id, anchor, if_present=if_present, if_version=if_version)
-        return await self._sender.run(self._sender.core.mutate(mutation, timeout, return_previous))
+        result = await self._sender.run(self._sender.core.mutate(mutation, timeout, return_previous))
+        if result == 0:
+            check_prefix(key)
+        return result
 
     @overload
     async def increment(
@@ -595,11 +610,7 @@ class AsyncClient:
             if_present=if_present,
             if_version=if_version,
         )
-        if isinstance(merge, dict):
-            for name, member in merge.items():
-                if isinstance(member, dict) or "." in str(name):
-                    await warn_of_dotted_names(self, key, merge)
-                    break
+        await check_patch_of_key(self, key, merge)
         return await self._sender.run(self._sender.core.patch(mutation, timeout, return_record))
 
     async def touch(
@@ -646,7 +657,7 @@ class AsyncClient:
     def transact(self) -> AsyncTransaction:
         """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
         self._sender.connections.check_usable()
-        return AsyncTransaction(self._sender.core, self._sender.run)
+        return AsyncTransaction(self._sender.core, self._sender.run)._checked_by(partial(check_patches, self))
 
     async def resolve(
         self,
@@ -681,6 +692,9 @@ class AsyncClient:
         A long list is sent in chunks of up to 1,000 operations and 3 MiB, and `timeout` applies to each. If a temporary
         error outlasts that, the later chunks are not sent, and their operations return errors that are safe to retry.
         """
+        operations = list(operations) if isinstance(operations, Iterator) else operations
+        if isinstance(operations, list | tuple):
+            await check_patches(self, operations)
         return await self._sender.batch(operations, request_id, timeout)
 
     @overload
@@ -797,9 +811,9 @@ class AsyncClient:
         The cluster chooses a declared index. If none is suitable, the iterator raises InvalidRequest (INDEX_NEEDED),
         which tells you what index to create. The result can also count, patch, delete and aggregate the matches.
 
-        * `order_by`: a field such as "name", "-created" for descending order, or a list of fields. The default order
-          depends on the index. Without an index for the order, the nodes sort up to 20,000 records, and larger sorts
-          fail with INDEX_NEEDED.
+        * `order_by`: a field such as "name", "-created" for descending order, or a list of fields. "-points,name",
+          "points desc" and `[("points", -1)]` also work. The default order depends on the index. Without an index for
+          the order, the nodes sort up to 20,000 records, and larger sorts fail with INDEX_NEEDED.
         * `limit`: the maximum number of records to return.
         * `offset`: skips up to 10,000 records. It is not applied again when you continue with a `page_token`.
         * `allow_scan`: reads all records under the prefix if no index supports the filter. With an empty filter, you
@@ -823,8 +837,13 @@ class AsyncClient:
             actions=AsyncStoredActions(client=self, criteria=criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
-        if request.criteria.filter and not page_token and limit != 0:
-            results._explain_none = lambda: explain_no_records(self, request.criteria.filter, request.criteria.prefix)
+        if not (page_token or limit == 0 or consistency == "stale"):  # a probe needs all leaders
+            results._explain_none = partial(explain_no_records, self, criteria.filter, criteria.prefix)
+            if request.fields or has_negation(criteria.filter):
+                results._warn_by(partial(check_page, self, criteria, request.fields))
+        as_given = [order_by] if isinstance(order_by, str) else list(order_by or ())
+        if as_given != list(request.order_by):
+            results._warn_by(partial(check_order_names, order_by))
         return results
 
     async def aggregate(
@@ -860,7 +879,9 @@ class AsyncClient:
         for path, result in ordered_texts(named, aggregate):
             if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
                 warn_of_ordered_texts(path, result, await sample_values(self, criteria.prefix))
-        if criteria.filter and not aggregate.total.count:
+        if aggregate.total.count:
+            await check_aggregate(self, named, aggregate, criteria.prefix)
+        else:
             await explain_no_records(self, criteria.filter, criteria.prefix)
         return aggregate
 
@@ -916,7 +937,10 @@ class AsyncClient:
             allow_partial=allow_partial,
         )
         pages.begin(page_token)
-        return AsyncResults(pages, lambda: next_page(self._sender, pages, page_timeout_s))
+        results: AsyncResults[Any] = AsyncResults(pages, lambda: next_page(self._sender, pages, page_timeout_s))
+        if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
+            results._explain_none = partial(explain_no_records, self, filter, prefix)
+        return results
 
     async def count(
         self,
@@ -935,7 +959,10 @@ class AsyncClient:
         """
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
-        return sum([page.count async for page in all_pages(self._sender, request, timeout)])
+        count: int = sum([page.count async for page in all_pages(self._sender, request, timeout)])
+        if not count:
+            await explain_no_records(self, filter, prefix)
+        return count
 
     async def count_matches(
         self,
@@ -973,6 +1000,7 @@ class AsyncClient:
         request.count_by_value = True
         if not (counts := await value_counts(counted_entries(self._sender, request, options.get("timeout")))):
             await explain_no_matches(self, options.get("where"))
+            await explain_index_name(self, name, value)
         return counts
 
     async def explain_query(
@@ -1024,10 +1052,12 @@ class AsyncClient:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
+        await check_filter(self, options.get("filter"), request.key_prefix or None)
         if not (
             count := await delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
         ):
             await explain_no_matches(self, options.get("where"))
+            await explain_index_name(self, name, value)
         return count
 
     async def patch_matches(
@@ -1078,7 +1108,11 @@ class AsyncClient:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        return await delete_pages(self._sender, request, timeout_s)
+        await check_filter(self, filter, prefix)
+        count = await delete_pages(self._sender, request, timeout_s)
+        if not count:
+            await explain_no_records(self, filter, prefix)
+        return count
 
     async def create_index(
         self,
@@ -1110,6 +1144,7 @@ class AsyncClient:
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
         if rules is None:
+            check_prefix(prefix)
             await fit_signs_to_cluster(self._sender, request, timeout)
         if needs_later_rules(sent := requested_definition(request)):
             require_later_rules(await self._sender.bulk_read(TopologyRequest(), timeout))
@@ -1126,6 +1161,8 @@ class AsyncClient:
             await warn_of_ignored_signs(self, index)
             if wait and response.is_new:
                 warn_if_built_empty(index)
+                if len(sent.fields) > 1 and not index.built_empty:
+                    await check_index_fields(self, index)
         return index
 
     async def rebuild_index(
@@ -1216,6 +1253,7 @@ class AsyncClient:
         if not isinstance(token, bytes | None):
             raise wrong_type("token", "bytes", token)
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
+        await check_watch(self, request)
         has_present = check_bool("with_present", with_present) and not token
         sender = self._sender  # the watch stays with it if a test redirects the client
         watch = await AsyncWatch[bytes](

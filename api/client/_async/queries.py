@@ -32,6 +32,8 @@ class AsyncQuery(AsyncResults[Item]):
     _anew: "Callable[..., AsyncQuery[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
+    _page_checks: tuple[Callable[[list[Any]], Awaitable[None]], ...] = ()
+
     def __init__(
         self,
         *,
@@ -93,6 +95,8 @@ class AsyncQuery(AsyncResults[Item]):
             if not page.next_page_token:
                 if not count:
                     await self._end()
+                for check in self._page_checks:
+                    await check([])
                 return count
             if not request.page_token:
                 self._on_long_count()
@@ -208,7 +212,14 @@ class AsyncQuery(AsyncResults[Item]):
         )
         results._convert = self._convert
         results._explain_none = self._explain_none
+        for check in self._page_checks:
+            results._warn_by(check)
         return results
+
+    def _warn_by(self, check: Callable[[list[Any]], Awaitable[None]]) -> None:
+        """From now on calls `check` with each page, also for `first`. A count has an empty page."""
+        self._page_checks += (check,)
+        self._after_each_page(check)
 
     def _order_and_window(self) -> dict[str, bool]:
         """By the arguments of `query`: whether each is given."""
@@ -239,6 +250,7 @@ class AsyncQuery(AsyncResults[Item]):
 
         Their models choose the conversions of an order, so `on_ordered` is no longer called.
         """
+        self._page_checks = ()
         self._send = partial(wrapper, self._send)
         self._fetch = partial(fetch_page, self._send, self._query_pages)
 

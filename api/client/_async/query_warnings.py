@@ -1,6 +1,5 @@
 """The warnings of a client that need an extra request. No call fails because that request does."""
 
-import json
 from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
@@ -13,6 +12,7 @@ from ...errors import (
     RingholdError,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
+from .._core.outside_calls import running
 from ..operations import (
     Where,
 )
@@ -20,26 +20,6 @@ from .sender import sender_of
 
 if TYPE_CHECKING:
     from .client import AsyncClient
-
-
-async def warn_of_dotted_names(client: "AsyncClient", key: Text, merge: dict[str, Any]) -> None:
-    """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
-    from .._core import hints
-
-    if not (
-        paths := [each for each in hints.dotted_names(merge) if sender_of(client).suspicions.take("dotted name", each)]
-    ):
-        return
-    document = None
-    with suppress(RingholdError, ValueError, RecursionError):  # the patch itself reports what concerns it
-        document = json.loads((await client.get(key, timeout=hints.PROBE_TIMEOUT_S)).value)
-    for path in paths:
-        if hints.hides_nested_field(document, path):
-            parent, _, rest = path[-1].partition(".")
-            hints.warn_program(
-                f"the patch treats {path[-1]!r} as a literal name, and does not change the object {parent!r}. "
-                f"To change a nested field, write {{{parent!r}: {{{rest!r}: …}}}}"
-            )
 
 
 async def explain_no_matches(client: "AsyncClient", where: Where | None) -> None:
@@ -57,7 +37,6 @@ async def explain_no_matches(client: "AsyncClient", where: Where | None) -> None
 async def explain_no_entries(client: "AsyncClient", name: str, value: object, start: object, end: object) -> None:
     """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
     from .._core.hints import (
-        PROBE_TIMEOUT_S,
         TypedSelection,
         is_number,
         is_numeric_text,
@@ -65,8 +44,8 @@ async def explain_no_entries(client: "AsyncClient", name: str, value: object, st
         warn_program,
     )
 
-    if (meant := sender_of(client).suspicions.meant_index(name)) and await is_no_index(client, name, PROBE_TIMEOUT_S):
-        warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
+    if not isinstance(value, TypedSelection):
+        await explain_index_name(client, name, value)
     for place, values in enumerate(() if isinstance(value, TypedSelection) else values_by_field(value, start, end)):
         is_text = all(map(is_numeric_text, values))
         if is_text != all(map(is_number, values)) and sender_of(client).suspicions.take(
@@ -77,6 +56,21 @@ async def explain_no_entries(client: "AsyncClient", name: str, value: object, st
                 warn_program(f"nothing is found in index {name!r} by a string, because it contains numbers")
             elif not is_text and found and all(map(is_numeric_text, found)):
                 warn_program(f"nothing is found in index {name!r} by a number, because it contains numeric strings")
+
+
+async def explain_index_name(client: "AsyncClient", name: str, value: object = None) -> None:
+    """Warns if a name without entries resembles a declared index. Any other name may just have no entries yet."""
+    from .._core.hints import PROBE_TIMEOUT_S, warn_program
+
+    suspicions = sender_of(client).suspicions
+    if suspicions.knows_index(name) or not suspicions.take("index name", name):
+        return
+    if suspicions.take("index list", None):
+        with suppress(RingholdError):  # no query fails for a warning
+            for each in (await sender_of(client).bulk_read(ListDefinitionsRequest(), PROBE_TIMEOUT_S)).indexes:
+                suspicions.note_index(each.definition.name, each.definition.fields)
+    if (meant := suspicions.meant_index(name, value)) and await is_no_index(client, name, PROBE_TIMEOUT_S):
+        warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
 
 
 async def sample_of_index(client: "AsyncClient", name: str, place: int) -> list[object]:
@@ -99,16 +93,6 @@ async def sample_of_index(client: "AsyncClient", name: str, place: int) -> list[
     except RingholdError:  # also that of a first field with a conversion, which has no texts
         return []
     return [each for each in found if each is not None]
-
-
-async def explain_no_records(client: "AsyncClient", filter: str, prefix: bytes) -> None:
-    """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
-    from ..._internal.filters.parsing import parse_filter
-    from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
-
-    compared = sorted(compared_with_numbers(parse_filter(filter).root))
-    if paths := [each for each in compared if sender_of(client).suspicions.take("numeric text", (prefix, each))]:
-        warn_of_compared_texts(paths, await sample_values(client, prefix))
 
 
 async def explain_order(
@@ -137,12 +121,12 @@ async def explain_order(
                 warn_of_text_order(path, values)  # an order reads a field as its index does
 
 
-async def sample_values(client: "AsyncClient", prefix: bytes) -> list[bytes]:
+async def sample_values(client: "AsyncClient", prefix: Text) -> list[bytes]:
     """The values of some records, for a warning."""
     from .._core.hints import PROBE_TIMEOUT_S
     from .._core.numeric_texts import SAMPLE_RECORDS
 
-    with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
+    with suppress(RingholdError), running(None):  # no call fails for a warning
         page = await client.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
         return [each.value for each in page or ()]
     return []

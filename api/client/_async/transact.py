@@ -1,5 +1,6 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
+from collections.abc import Awaitable, Callable
 from typing import Self
 
 from ..._internal.arguments import (
@@ -28,6 +29,13 @@ class AsyncTransaction:
         self._core = core
         self._run = run
         self._parts = TransactRequest()
+        self._operations: list[Operation] = []
+        self._check: Callable[[list[Operation]], Awaitable[None]] | None = None
+
+    def _checked_by(self, check: Callable[[list[Operation]], Awaitable[None]]) -> Self:
+        """`check` gets the operations before a commit, and may warn."""
+        self._check = check
+        return self
 
     def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the `then` operations to run."""
@@ -37,11 +45,13 @@ class AsyncTransaction:
     def then(self, *operations: Operation) -> Self:
         """Adds operations to execute if all comparisons hold. Each one sees the effects of earlier ones."""
         self._parts.then.extend(branch_of(operations))
+        self._operations += operations
         return self
 
     def otherwise(self, *operations: Operation) -> Self:
         """Adds operations to execute if any comparison fails."""
         self._parts.otherwise.extend(branch_of(operations))
+        self._operations += operations
         return self
 
     async def commit(
@@ -51,4 +61,6 @@ class AsyncTransaction:
 
         Transactions across partitions need feature level 2. See `AsyncClient.set` for InDoubt.
         """
+        if self._check is not None:
+            await self._check(self._operations)
         return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))

@@ -52,6 +52,7 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
+from .field_warnings import check_filter, check_patch_of_value
 from .iterators import AsyncMatches, AsyncResults
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import AsyncQuery
@@ -171,6 +172,13 @@ class AsyncView(Generic[Decoded]):
 
     def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
+        return self._encode(value)
+
+    def _encode(self, value: Decoded) -> bytes:
+        if type(value) is Record:
+            from .._core.hints import warn_program  # a program without warnings starts faster
+
+            warn_program("the value is a whole Record, which is stored with its key and version: pass its `value`")
         return self.codec.encode(value)
 
     async def _before_write(self) -> None:
@@ -180,6 +188,7 @@ class AsyncView(Generic[Decoded]):
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value
 
+        check_patch_of_value(self.client, record.value, changes)
         return patched_value(record.value, Patch(record.key, changes, **edits))
 
     def _in_shard(
@@ -288,7 +297,7 @@ class AsyncView(Generic[Decoded]):
         self, key: Text, value: Decoded, indexes: Indexes | None = None, **options: Unpack[SetOptions]
     ) -> int:
         """Stores the encoded `value` under `key`, and returns the new version. See `AsyncClient.set` for options."""
-        return await self.client.set(self.key(key), self.codec.encode(value), indexes, **options)
+        return await self.client.set(self.key(key), self._encode(value), indexes, **options)
 
     async def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
         """Deletes `key`. Returns the version of the deletion, or 0 if the key did not exist."""
@@ -438,7 +447,10 @@ class AsyncView(Generic[Decoded]):
         """
         self._check_filter(options)
         token = options.pop("page_token", None)
-        return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
+        matches = self.client.find(name, value, with_records=True, **options)
+        if options.get("filter") and matches._explain_none is not None:
+            matches._after_empty_page(lambda: check_filter(self.client, options["filter"], self.prefix or None))
+        return matches._within(self.prefix, token, self._match)
 
     async def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
         """Like `AsyncClient.aggregate`, within the view. The nodes parse values as JSON, regardless of the codec."""

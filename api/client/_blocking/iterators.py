@@ -41,7 +41,7 @@ class Results(Iterator[Item]):
 
     def _read_ahead(self) -> bool:
         if not self._has_results:
-            self._token_of_ahead = self.next_page_token
+            self._token_of_ahead = self._next_token()
             for first in self:
                 self._ahead.append(first)
                 break
@@ -73,6 +73,13 @@ class Results(Iterator[Item]):
 
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
+        if self._pages.is_unread_page:
+            from .._core.hints import warn_program  # a program without warnings starts faster
+
+            warn_program("next_page_token was read before the results, so it repeats this page: iterate first")
+        return self._next_token()
+
+    def _next_token(self) -> str | None:
         if self._ahead:
             return self._token_of_ahead
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()

@@ -33,6 +33,8 @@ class Query(Results[Item]):
     _anew: "Callable[..., Query[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
+    _page_checks: tuple[Callable[[list[Any]], None], ...] = ()
+
     def __init__(
         self,
         *,
@@ -94,6 +96,8 @@ class Query(Results[Item]):
             if not page.next_page_token:
                 if not count:
                     self._end()
+                for check in self._page_checks:
+                    check([])
                 return count
             if not request.page_token:
                 self._on_long_count()
@@ -209,7 +213,14 @@ class Query(Results[Item]):
         )
         results._convert = self._convert
         results._explain_none = self._explain_none
+        for check in self._page_checks:
+            results._warn_by(check)
         return results
+
+    def _warn_by(self, check: Callable[[list[Any]], None]) -> None:
+        """From now on calls `check` with each page, also for `first`. A count has an empty page."""
+        self._page_checks += (check,)
+        self._after_each_page(check)
 
     def _order_and_window(self) -> dict[str, bool]:
         """By the arguments of `query`: whether each is given."""
@@ -240,6 +251,7 @@ class Query(Results[Item]):
 
         Their models choose the conversions of an order, so `on_ordered` is no longer called.
         """
+        self._page_checks = ()
         self._send = partial(wrapper, self._send)
         self._fetch = partial(fetch_page, self._send, self._query_pages)
 

@@ -1,6 +1,7 @@
 # Written by `make client` from _async/transact.py: change that module instead.
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
+from collections.abc import Callable
 from typing import Self
 
 from ..._internal.arguments import (
@@ -29,6 +30,13 @@ class Transaction:
         self._core = core
         self._run = run
         self._parts = TransactRequest()
+        self._operations: list[Operation] = []
+        self._check: Callable[[list[Operation]], None] | None = None
+
+    def _checked_by(self, check: Callable[[list[Operation]], None]) -> Self:
+        """`check` gets the operations before a commit, and may warn."""
+        self._check = check
+        return self
 
     def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the `then` operations to run."""
@@ -38,11 +46,13 @@ class Transaction:
     def then(self, *operations: Operation) -> Self:
         """Adds operations to execute if all comparisons hold. Each one sees the effects of earlier ones."""
         self._parts.then.extend(branch_of(operations))
+        self._operations += operations
         return self
 
     def otherwise(self, *operations: Operation) -> Self:
         """Adds operations to execute if any comparison fails."""
         self._parts.otherwise.extend(branch_of(operations))
+        self._operations += operations
         return self
 
     def commit(
@@ -52,4 +62,6 @@ class Transaction:
 
         Transactions across partitions need feature level 2. See `Client.set` for InDoubt.
         """
+        if self._check is not None:
+            self._check(self._operations)
         return self._run(self._core.transact(self._parts, request_id, anchor, timeout))

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from itertools import count
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
@@ -184,12 +184,14 @@ class TransactionScope(Generic[Decoded, Key]):
         *,
         ttl: Duration | None = None,
         keep_ttl: bool = False,
+        **unsupported: Never,
     ) -> None:
         """Stores `value` on commit. Like `Client.set`, it replaces the explicit index entries and the TTL.
 
         In a collection, a record that the function has read keeps any stored fields that the model does not define. To
         drop them, `delete` the key first.
         """
+        refuse_options("set", unsupported)
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
             encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
@@ -197,8 +199,9 @@ class TransactionScope(Generic[Decoded, Key]):
             write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
             self._reads.write(whole_key, write, self._space._before_write)
 
-    def delete(self, key: AnyKey) -> None:
+    def delete(self, key: AnyKey, **unsupported: Never) -> None:
         """Deletes `key` on commit, if it exists."""
+        refuse_options("delete", unsupported)
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
             self._reads.write(whole_key, Delete(whole_key))
@@ -307,6 +310,14 @@ def run_transaction(
         f"another writer was changing a record that it had read or queried ({keys})",
         {"runs": str(runs)},
     )
+
+
+def refuse_options(method: str, names: Iterable[str]) -> None:
+    for name in names:
+        message = f"{method}() of a transaction has no option {name!r}"
+        if name in ("if_absent", "if_present", "if_version", "return_previous"):
+            message += ": call txn.exists() or txn.get() first, and the commit checks that the record is unchanged"
+        raise TypeError(message)
 
 
 def check_has_run(result: object) -> None:

@@ -215,7 +215,10 @@ def field_texts(fields: Iterable[str]) -> list[str]:
     texts = [fields] if isinstance(fields, str) else list(fields)
     for text in texts:
         if not isinstance(text, str):
-            raise wrong_type("a field", "a str", text)
+            raise wrong_type("a field", 'a str like "points", or "-points" for descending order', text)
+    from .hints import warn_of_index_fields  # a program without indexes starts faster
+
+    warn_of_index_fields(fields, texts)
     return list(map(with_resolved_zone, texts))
 
 

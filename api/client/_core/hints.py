@@ -4,11 +4,13 @@ import inspect
 import re
 import warnings
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Literal, TypeAlias
 
-from ..._internal.arguments import NoDefault
+from ..._internal.arguments import NoDefault, to_bytes
+from ..._internal.indexes.sort_orders import order_fields, reinterpreted_names
+from ...errors import format_key
 from ..operations import AnyOf, Between
 
 PACKAGE = __name__.partition(".")[0]
@@ -21,6 +23,8 @@ MOVING_RECORDS = (
 Suspicion: TypeAlias = Literal[
     "condition",
     "dotted name",
+    "field",
+    "index list",
     "index name",
     "index value",
     "key type",
@@ -46,6 +50,9 @@ SIMILARITY_MIN = 0.8
 """Of a mistyped name: one letter in five may be wrong."""
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
+_WILDCARD = re.compile(rb"[/:][*%]\Z")
+_REPEATED_PREFIX = re.compile(rb"([A-Za-z_]{3,}[/:])\1")
+_UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
 
 
 class TypedSelection(tuple[Any, ...]):
@@ -60,17 +67,22 @@ class Suspicions:
     def __init__(self) -> None:
         self._subjects: defaultdict[Suspicion, set[Hashable]] = defaultdict(set)
         self._declared: dict[str, str] = {}
-        """The indexes that the client has declared, by their names and by their first fields."""
+        """The indexes that the client has declared or listed, by their names and by their first fields."""
 
     def note_index(self, name: str, fields: Sequence[str]) -> None:
-        if len(self._declared) < SUBJECTS_MAX:
+        if fields and len(self._declared) < SUBJECTS_MAX:
             self._declared[name] = name
             self._declared.setdefault(fields[0].partition(":")[0].removeprefix("-"), name)
 
-    def meant_index(self, name: str) -> str | None:
-        """Another declared index that a name resembles, once. Any other name may just have no explicit entries yet."""
-        if not self._declared or self._declared.get(name) == name or not self.take("index name", name):
+    def knows_index(self, name: str) -> bool:
+        return self._declared.get(name) == name
+
+    def meant_index(self, name: str, value: object) -> str | None:
+        """Another declared index that the name resembles, or that the value names if the two are swapped."""
+        if not self._declared or self.knows_index(name):
             return None
+        if isinstance(value, str) and self.knows_index(value):
+            return value
         from difflib import get_close_matches
 
         similar = get_close_matches(name, list(self._declared), n=1, cutoff=SIMILARITY_MIN)
@@ -126,7 +138,7 @@ def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> 
 
 
 def hides_nested_field(document: object, path: tuple[str, ...]) -> bool:
-    """Whether a record has no member with the dotted name, but an object with the first part of it.
+    """Whether a record lacks the dotted name, but has an object or a list under its first part.
 
     >>> hides_nested_field({"a": {}}, ("a.b",)), hides_nested_field({"a": {}, "a.b": 1}, ("a.b",))
     (True, False)
@@ -134,7 +146,45 @@ def hides_nested_field(document: object, path: tuple[str, ...]) -> bool:
     *parents, name = path
     for parent in parents:
         document = document.get(parent) if isinstance(document, dict) else None
-    return isinstance(document, dict) and name not in document and isinstance(document.get(name.split(".")[0]), dict)
+    return (
+        isinstance(document, dict)
+        and name not in document
+        and isinstance(document.get(name.split(".")[0]), dict | list)
+    )
+
+
+def warn_of_odd_prefix(prefix: str | bytes | None) -> None:
+    """For a prefix that selects no record, or none yet."""
+    text = to_bytes("prefix", prefix or b"")
+    if _WILDCARD.search(text):
+        warn_program(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
+    elif _REPEATED_PREFIX.fullmatch(text):
+        warn_program(f"the prefix is {format_key(text)}: a view or a collection adds its own prefix, so omit it")
+
+
+def warn_of_update_operators(merge: Mapping[Any, object]) -> None:
+    """Deeper in a patch such a name may be data, as in a log of MongoDB's commands."""
+    names = [name for name in _UPDATE_OPERATORS if merge.get(name) is not None]
+    names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
+    if names:
+        warn_program(
+            f"the patch stores {names[0]!r} as a field, because a merge patch has no operators: "
+            "pass the new fields themselves, None to remove one, or add=, append= and remove="
+        )
+
+
+def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
+    """They keep their literal meaning, because an application declares its existing indexes again at each start."""
+    if isinstance(fields, Mapping) and -1 in fields.values():
+        warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
+    if isinstance(fields, set | frozenset) and len(texts) > 1:
+        warn_program("a set of index fields has a different order in each process: pass a list")
+    for path in (each.partition(":")[0] for each in texts):
+        if not path.startswith("+") and reinterpreted_names(path):
+            warn_program(
+                f"the index reads one field named {path!r}: did you mean {order_fields(path)}? "
+                "If that is the field's name, put a + before it"
+            )
 
 
 def warn_program(message: str) -> None:

@@ -76,6 +76,8 @@ class Pages:
         query.consistency = consistency_of(consistency)
         self._query = query
         self._left = limit
+        self.is_unread_page = bool(limit)
+        """Whether it has a limit, and has sent no request. Without a limit, an early token is a checkpoint."""
         self._page_size = page_size
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
@@ -131,6 +133,7 @@ class Pages:
 
     def next_request(self) -> Any:
         """The request for the next page. None if there is none."""
+        self.is_unread_page = False
         if self._is_complete:
             return None
         query = self._query

@@ -247,6 +247,10 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
     if paths is not None:
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
             raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
+        if isinstance(paths, Mapping) and any(each == 0 and name != "_id" for name, each in paths.items()):
+            from .hints import warn_program  # a program without warnings starts faster
+
+            warn_program("fields cannot exclude a field, so those marked with 0 are returned: list the ones you need")
         query.fields.extend([check_str("a path in fields", path) for path in paths])
         if not query.fields:
             raise InvalidRequest(Reason.QUERY_INVALID, "fields is empty: with_records=False returns only the keys")
@@ -301,6 +305,8 @@ def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: 
         query.infer_types = first.watch.infer_types
         query.floats.extend(first.watch.floats)
     for field in fields:
+        if isinstance(field, Mapping):
+            raise wrong_type("an index value", "a value, AnyOf, Between or StartsWith (query() takes a filter)", field)
         given = (field.start, field.end) if isinstance(field, Between) else getattr(field, "values", (field,))
         query.infer_types |= any(isinstance(each, UntypedText) for each in given)
         query.floats.extend(large_floats(given))

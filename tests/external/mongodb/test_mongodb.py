@@ -25,7 +25,7 @@ from ringhold.api._internal.filters.parsing import filter_text
 from ringhold.testing import LocalCluster
 
 # Drawn filters make this mistake on purpose.
-pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
+pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:.*sampled record")
 
 SEED = int(os.environ.get("MONGODB_SEED", "0"))
 DOCUMENTS = 80

@@ -1,0 +1,145 @@
+"""The mistakes that people make in a first draft work, raise a helpful error or warn.
+
+In slips.txt, each line of Python is followed by the start of its outcome, in which " … " stands for any text.
+"""
+
+import ast
+import inspect
+import json
+import re
+import time
+import warnings
+from dataclasses import dataclass, field, make_dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from model.cluster import Cluster
+from model.worlds import World
+from support.virtual_time import virtual_time
+
+import ringhold
+from ringhold import AsyncClient, AsyncResults, Index, Set
+
+PLAYERS = {
+    name: {
+        "name": name,
+        "team": "red",
+        "points": points,
+        "active": True,
+        "tags": ["new"],
+        "contact": {"city": "Oslo", "note": "private"},
+    }
+    for name, points in {"ann": 1, "bob": 9, "cat": 5}.items()
+}
+
+
+@dataclass
+class Contact:
+    city: str
+    note: str | None = None
+
+
+@dataclass
+class Player:
+    name: str
+    team: str
+    points: int
+    active: bool = True
+    tags: list[str] = field(default_factory=list)
+    contact: Contact | None = None
+
+
+async def keys(results: AsyncResults[Any]) -> list[str]:
+    return [each.key.decode() async for each in results]
+
+
+async def reset(client: AsyncClient) -> None:
+    await client.delete_range(prefix="")
+    await client.batch([Set(f"player/{name}", json.dumps(value)) for name, value in PLAYERS.items()])
+
+
+def names_for(client: AsyncClient) -> dict[str, Any]:
+    """The globals of a line."""
+    players = client.namespace("player/").with_codec("json")
+
+    async def in_transaction(step):
+        async def function(txn):
+            step(txn)
+
+        await players.transaction(function)
+
+    def declaring(**attributes):
+        return client.collection(make_dataclass("User", [("name", str)], namespace=attributes), prefix="user/")
+
+    public = ("AsyncClient", "Compare", "CompareNumber", "Patch", "Set")
+    return {name: getattr(ringhold, name) for name in public} | {
+        "Index": Index,
+        "Player": Player,
+        "client": client,
+        "datetime": datetime,
+        "declaring": declaring,
+        "in_transaction": in_transaction,
+        "keys": keys,
+        "matching": lambda wanted: players.query(wanted, allow_scan=True),
+        "models": client.collection(Player, prefix="player/"),
+        "players": players,
+        "red": players.query({"team": "red"}),
+        "time": time,
+    }
+
+
+async def result_of(line: str, names: dict[str, Any]) -> Any:
+    """The value of the last statement, or the keys if that is an iterator."""
+    *statements, last = line.split("; ")
+    source = "\n".join([*statements, f"result = {last}"])
+    running = eval(compile(source, "<slip>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+    if inspect.iscoroutine(running):
+        await running
+    result = names["result"]
+    return await keys(result) if isinstance(result, AsyncResults) else result
+
+
+async def outcome_of(line: str, client: AsyncClient) -> str:
+    """One of `ERROR: MESSAGE`, `warns: MESSAGES` and `returns: VALUE`."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            result = await result_of(line, names_for(client))
+        except Exception as error:
+            return f"{type(error).__name__}: {error}"
+    if caught:
+        return "warns: " + " / ".join(str(each.message) for each in caught)
+    return f"returns: {result!r}"
+
+
+def slips() -> list[tuple[str, str]]:
+    text = Path(__file__).with_name("slips.txt").read_text(encoding="utf-8")
+    lines = [each.strip() for each in text.splitlines() if each and not each.startswith("#")]
+    return list(zip(lines[::2], lines[1::2], strict=True))
+
+
+@pytest.mark.long
+@virtual_time
+async def test_each_slip_has_its_outcome():
+    """Each gets a new client, because a client gives most warnings only once."""
+    cluster = Cluster(World(0, 1, has_slow_disks=False, limits={}, constants={}, client={}))
+    wrong = []
+    with cluster.installed():
+        await cluster.start()
+        async with cluster.client() as owner:
+            await owner.create_index("by_team", prefix="player/", fields=["team"])
+            await reset(owner)
+            for line, expected in slips():
+                cluster.served.clear()
+                async with cluster.client() as client:
+                    outcome = await outcome_of(line, client)
+                if not re.match(".*".join(map(re.escape, expected.split(" … "))), outcome):
+                    wrong.append(f"{line}\n    {outcome}")
+                if "create_index" in line:
+                    await owner.drop_index("new")
+                if re.search("Set|Patch|Delete|Batch|Transact", " ".join(cluster.served)):
+                    await reset(owner)
+    assert not wrong, "\n".join(wrong)
+    assert not cluster.failures
