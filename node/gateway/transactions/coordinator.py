@@ -251,7 +251,8 @@ class Coordinator:
     async def _has_lost(self, plan: CommitPlan, deadline: float) -> bool:
         """Whether one of `plan.conditions` fails. Its read waits for the transaction that is changing the record."""
         partitions = self._topology().partitions
-        by_group: dict[int, list[tuple[bytes, Condition]]] = {}
+        # The home comes first: it has written records, which change more often than those that are only read.
+        by_group: dict[int, list[tuple[bytes, Condition]]] = {plan.home: []}
         for key, condition in plan.conditions:
             by_group.setdefault(group_of_key(key, partitions), []).append((key, condition))
         for group, conditions in by_group.items():
