@@ -1,7 +1,5 @@
 """A function without writes is validated by reading again, wherever that is safe."""
 
-import asyncio
-
 import pytest
 from model.cluster import client_of
 from simulation.workloads.transaction_scenario import before_steps
@@ -35,13 +33,13 @@ async def test_records_and_one_missing_key_or_one_shard_need_no_locks():
 @virtual_time
 async def test_a_lease_that_expires_is_not_seen_together_with_its_successor():
     async with client_of(1) as client:
-        await client.set("old", "", ttl=0.2)
+        await client.set("old", "", ttl=0.05)
 
         async def holders(txn):
             if old := await txn.exists("old"):
-                await asyncio.sleep(2)
+                while await client.exists("old"):
+                    pass  # each read advances the virtual time
                 with as_rival():
-                    assert not await client.exists("old")
                     await client.set("new", "")
             return old, await txn.exists("new")
 
