@@ -8,7 +8,7 @@ from model.cluster import client_of
 from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
-from ringhold import ConditionNotMet, Delete, Get, InvalidRequest, Patch
+from ringhold import Compare, ConditionNotMet, Delete, Get, InvalidRequest, Patch
 
 WARNING = "writes outside of the transaction"
 PAY = {"coins": -70}
@@ -104,6 +104,26 @@ async def test_harmless_writes_only_warn_and_the_function_is_rerun():
                 await wallets.set("ann", Wallet(0), if_absent=True)
             await txn.patch("ann", add=PAY)
             if await wallets.client.increment("runs") == 1:
+                with as_rival():
+                    await wallets.set("ann", Wallet(500))
+
+        with pytest.warns(UserWarning, match=WARNING):
+            await wallets.transaction(pay)
+        assert await coins(wallets) == [430, 0]
+
+
+@virtual_time
+async def test_writes_whose_conditions_fail_only_warn():
+    async with bank() as wallets:
+        client = wallets.client
+
+        async def pay(txn):
+            await txn.patch("ann", add=PAY)
+            with pytest.raises(ConditionNotMet):
+                await wallets.delete("ann", if_version=999)
+            await client.batch([Delete("w/ann", if_version=999), Delete("other")])
+            await client.transact().when(Compare("w/ann", exists=False)).then(Delete("w/ann")).commit()
+            if await client.increment("runs") == 1:
                 with as_rival():
                     await wallets.set("ann", Wallet(500))
 

@@ -12,6 +12,7 @@ from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, Sl
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
+from .._core.outside_calls import note_batch, note_batch_results
 from .._core.retry_groups import OperationResult
 from .._transport.redirects import Target
 from .._transport.tls import ClientTls, Tls
@@ -126,14 +127,19 @@ class AsyncSender:
     ) -> list[OperationResult]:
         """Checks all operations before it sends the first."""
         whole = self.core.batch(operations, request_id, timeout)
+        outside = note_batch(self.core.routing, whole.operations)
         if whole.surely_fits:
-            return whole.results(await self.connections.run_all(whole.calls, self.outcome_of))
-        from .._core.long_batch import LongBatch
+            results = whole.results(await self.connections.run_all(whole.calls, self.outcome_of))
+        else:
+            from .._core.long_batch import LongBatch
 
-        batch = LongBatch(whole, request_id)
-        for chunk in batch.chunks():
-            batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
-        return batch.results
+            batch = LongBatch(whole, request_id)
+            for chunk in batch.chunks():
+                batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
+            results = batch.results
+        if outside is not None:
+            note_batch_results(outside, whole.operations, results)
+        return results
 
     async def outcome_of(self, call: Call[Result]) -> Result | RingholdError:
         try:

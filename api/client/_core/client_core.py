@@ -48,7 +48,7 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
-from .outside_calls import note_bulk_request, note_mutation, note_query, note_writes, written_keys
+from .outside_calls import note_bulk_request, note_query, noted
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
@@ -154,10 +154,10 @@ class ClientCore:
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id, patch.anchor)
-        note_mutation(self.routing, request)
-        return PreviousRecordCall(
+        call: Call[int | Record] = PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
         )
+        return noted(self.routing, request, call)
 
     def patch_first(
         self,
@@ -182,8 +182,8 @@ class ClientCore:
         if with_previous is not False and check_bool("return_previous", with_previous):
             request.return_previous, kind, parse = True, PreviousRecordCall, wire.with_previous
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
-        note_mutation(self.routing, request)
-        return kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
+        call = kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
+        return noted(self.routing, request, call)
 
     def transact(
         self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout: Duration | None
@@ -200,8 +200,7 @@ class ClientCore:
             kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
         request_id = self._request_id(request_id, anchor)
         call = kind(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
-        note_writes(self.routing, written_keys(request))
-        return call.with_other_keys(keys[1:])
+        return noted(self.routing, request, call.with_other_keys(keys[1:]))
 
     def ticket(self) -> "Ticket":
         """A ticket for one call of `transaction`. It is in no queue yet."""
@@ -231,7 +230,6 @@ class ClientCore:
         for each in checked:
             if (given := getattr(each, "request_id", None) or request_id) and isinstance(each, Mutation):
                 check_repetition(given, each.anchor)
-        note_writes(self.routing, (to_bytes("key", each.key) for each in checked if isinstance(each, Mutation)))
         return SplitBatch(
             context=self._context,
             operations=checked,

@@ -3,15 +3,19 @@
 They are not part of the transaction, which is rarely what the application means. See docs/guide/transactions.md.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
+from ..._internal.arguments import to_bytes
 from ..._internal.keys import prefix_end
-from ...errors import InvalidRequest, Reason, format_key
+from ..._internal.wire.transactions import written_and_read_keys
+from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TransactRequest
+from ..operations import Mutation, Operation
+from .calls import Call, Effect, Event, Fail, Finish
 
 if TYPE_CHECKING:
     from .read_sets import ReadSet
@@ -29,8 +33,17 @@ WRITE_OUTSIDE = (
 )
 
 
+Result = TypeVar("Result")
+
 KeyRange: TypeAlias = tuple[bytes, bytes | None]
 """The first key, and the key after the last. None stands for no upper bound."""
+
+
+@dataclass(slots=True)
+class OutsideWrite:
+    """The keys that one call may have changed. Until its outcome is known, these are all that it writes."""
+
+    keys: list[bytes]
 
 
 @dataclass(slots=True)
@@ -40,13 +53,13 @@ class FunctionRun:
     reads: "ReadSet"
     routing: "Routing"
     outer: "FunctionRun | None"
-    keys: list[bytes] = field(default_factory=list)
+    writes: list[OutsideWrite] = field(default_factory=list)
     ranges: list[KeyRange] = field(default_factory=list)
     """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
 
     def check_can_rerun(self) -> None:
         """A function that conflicts with its own write would repeat the write in every rerun."""
-        written = list(self.keys)
+        written = [key for write in self.writes for key in write.keys]
         for start, end in self.ranges:
             candidates = [start, *self.reads.seen_keys]  # `start` may be in a queried shard
             written += [key for key in candidates if start <= key and (end is None or key < end)]
@@ -90,27 +103,58 @@ def note_query() -> None:
         warn(QUERY_OUTSIDE)
 
 
-def note_writes(routing: "Routing", keys: Iterable[bytes], *, only_creates: bool = False) -> None:
-    """Outside of a transaction function, `keys` is not consumed."""
-    run = current_run()
-    if run is None:
-        return
-    written = list(keys)
-    if written:
+def note_write(routing: "Routing", keys: list[bytes], *, only_creates: bool = False) -> OutsideWrite:
+    write, run = OutsideWrite(keys), current_run()
+    if keys:
         warn(WRITE_OUTSIDE)
     while run is not None:
         # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
-        is_harmless = only_creates and not any(map(run.reads.depends_on, written))
+        is_harmless = only_creates and not any(map(run.reads.depends_on, keys))
         # A client that has not connected yet doesn't know its cluster, which may be the same one.
         if not is_harmless and routing.cluster_id in ("", run.routing.cluster_id):
-            run.keys.extend(written)
+            run.writes.append(write)
         run = run.outer
+    return write
 
 
-def note_mutation(routing: "Routing", request: Any) -> None:
-    if current_run() is not None:
+def is_refusal(outcome: object) -> bool:
+    return isinstance(outcome, RingholdError) and not isinstance(outcome, InDoubt)
+
+
+def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
+    """Returns the call of a mutation or a transaction. Inside a transaction function, notes what it changes."""
+    if current_run() is None:
+        return call
+    if isinstance(request, TransactRequest):
+        write = note_write(routing, written_and_read_keys([*request.then, *request.otherwise])[0])
+    else:
         only_creates = request.condition.absent or request.condition.wrapped.absent
-        note_writes(routing, [request.key], only_creates=only_creates)
+        write = note_write(routing, [request.key], only_creates=only_creates)
+    handle = call.handle
+
+    def handle_and_note(event: Event, now: float) -> Effect[Any]:
+        effect: Effect[Any] = handle(event, now)
+        if isinstance(effect, Fail) and is_refusal(effect.error):
+            write.keys = []
+        elif isinstance(effect, Finish) and isinstance(request, TransactRequest):
+            write.keys, _ = written_and_read_keys(request.then if effect.result.succeeded else request.otherwise)
+        return effect
+
+    # Only this rare call pays for the hook, and it keeps its class, by which the client routes and traces it.
+    call.handle = handle_and_note  # type: ignore[method-assign]
+    return call
+
+
+def note_batch(routing: "Routing", operations: Sequence[Operation]) -> OutsideWrite | None:
+    return None if current_run() is None else note_write(routing, mutated_keys(operations))
+
+
+def note_batch_results(write: OutsideWrite, operations: Sequence[Operation], results: Sequence[object]) -> None:
+    write.keys = mutated_keys(each for each, result in zip(operations, results, strict=True) if not is_refusal(result))
+
+
+def mutated_keys(operations: Iterable[Operation]) -> list[bytes]:
+    return [to_bytes("key", each.key) for each in operations if isinstance(each, Mutation)]
 
 
 def note_bulk_write(keys: KeyRange) -> None:
@@ -143,13 +187,6 @@ def selected_range(request: Any) -> KeyRange:
 
 def range_of(prefix: bytes) -> KeyRange:
     return prefix, prefix_end(prefix) or None
-
-
-def written_keys(request: TransactRequest) -> Iterator[bytes]:
-    for operation in (*request.then, *request.otherwise):
-        kind = operation.WhichOneof("kind")
-        if kind and kind != "get":
-            yield getattr(operation, kind).key
 
 
 def acting_on_matches(prefix: bytes, *, writes: bool) -> AbstractContextManager[None]:
