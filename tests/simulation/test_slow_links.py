@@ -15,6 +15,7 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.snapshots import race
+from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -138,5 +139,26 @@ def test_a_join_that_writes_outrun_waits_and_says_so(bottleneck: str, monkeypatc
         assert any("snapshot_outrun" in line and names in line for line in cluster.simulator.trace.lines)
         network.bytes_per_s = {}
         await cluster.wait_until_settled()
+
+    run_without_faults(scenario)
+
+
+def test_a_transfer_is_a_repair_only_if_an_established_voter_is_missing() -> None:
+    """The same for a source that leads and for one that follows."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(2)
+        *sources, voter = leader_first(cluster, 0)
+
+        def verdicts(target: str) -> set[bool]:
+            group = group_of_partition(0)
+            return {Precedence(each.node.replication).is_repair(group, target, each.clock.now()) for each in sources}
+
+        assert verdicts("a learner") == {False}
+        assert verdicts(voter.node_id) == {True}
+        await voter.stop()
+        await pass_time(7)
+        assert verdicts("a learner") == {True}
 
     run_without_faults(scenario)
