@@ -19,7 +19,7 @@ class IncomingBytes(asyncio.Protocol):
     aiohttp keeps each message in memory until it is complete, and its own limit can't be raised after authentication.
     """
 
-    def __init__(self, transport: asyncio.Transport, *, pong: bytes, count_max: float = inf) -> None:
+    def __init__(self, *, transport: asyncio.Transport, pong: bytes, count_max: float = inf) -> None:
         self.count = 0
         self.count_max = count_max
         self._transport = transport

@@ -231,7 +231,7 @@ async def connect(
         peer=address,
         kind=kind,
         has_tls=tls is not None,
-        incoming=IncomingBytes(transport, pong=CLIENT_PONG),
+        incoming=IncomingBytes(transport=transport, pong=CLIENT_PONG),
     )
     try:
         yield stream
@@ -257,7 +257,7 @@ def raft_route(
             peer=request.remote or "",
             kind=request.query.get(KIND_PARAMETER, ""),
             has_tls=request.secure,
-            incoming=IncomingBytes(transport, pong=SERVER_PONG, count_max=OPENING_BYTES_MAX),
+            incoming=IncomingBytes(transport=transport, pong=SERVER_PONG, count_max=OPENING_BYTES_MAX),
         )
         try:
             await serve(stream)
