@@ -23,7 +23,7 @@ from ringhold import AsyncClient
 from ..__main__ import positive
 from ..copies.changes import Changes
 from ..copies.folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
-from ..copies.records import PER_CUSTOMER, Dataset, customer_of, key_of, order_of
+from ..copies.records import PER_CUSTOMER, PREFIX, Dataset, customer_of, key_of, order_of
 from ..copies.speed import RELEASE, RELEASE_COMMIT, unpack_release
 from ..errors import BenchmarkFailed
 from ..figures import Figure
@@ -62,7 +62,7 @@ class Sets(SteadyLoad):
 
 class Pages(SteadyLoad):
     async def call(self, number: int) -> None:
-        matches = self.client.find("customer", customer_of(number, 0))
+        matches = self.client.query({"customer": customer_of(number, 0)}, prefix=PREFIX)
         if not 0 < len([each async for each in matches]) <= PER_CUSTOMER:
             raise BenchmarkFailed(f"the customer of record {number} has other records")
 

@@ -5,7 +5,7 @@ from ringhold import AsyncClient
 from ..errors import BenchmarkFailed
 from ..steady_load import SteadyLoad
 from .ledger import Ledger
-from .records import PER_CUSTOMER, customer_of, is_deleted, key_of, number_of
+from .records import PER_CUSTOMER, PREFIX, customer_of, is_deleted, key_of, number_of
 
 FAILURES_KEPT = 10
 """The most frequent messages that a report has."""
@@ -47,8 +47,8 @@ class Traffic(SteadyLoad):
         first = number - number % PER_CUSTOMER
         numbers = range(first, min(first + PER_CUSTOMER, self.records))
         oldest = {each: self.ledger.revision_of(each) for each in numbers}
-        matches = [match async for match in self.client.find("customer", customer_of(number, 0))]
-        values = {number_of(match.key): match.record.value for match in matches}
+        matches = [match async for match in self.client.query({"customer": customer_of(number, 0)}, prefix=PREFIX)]
+        values = {number_of(match.key): match.value for match in matches}
         if len(values) != len(matches) or not values.keys() <= oldest.keys():
             raise BenchmarkFailed(f"the customer of {key_of(number)!r} has {[match.key for match in matches]}")
         for each in numbers:

@@ -136,6 +136,10 @@ def start_new_stores(plan: Plan, folder: Path, stack: ExitStack, progress: Progr
 
 def load(contestants: Sequence[Contestant], stored: int, rounds: int, progress: Progress) -> Row:
     runs: dict[str, list[Run]] = {each.name: [] for each in contestants}
+    for each in contestants:
+        if each.kind == "ringhold":  # the other systems get their indexes when they start
+            with each.turn(), each.driver() as driver:
+                driver.create_indexes()
     for number in range(rounds):
         task = Task("load", LOADERS, stored, first=stored * number // rounds, end=stored * (number + 1) // rounds)
         progress(f"loading records {task.first:,} to {task.end:,}")

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire.channels import open_channel
 
 from . import sales
 from .postgresql_drivers import AsyncPostgreSql, PostgreSql
-from .records import ACCOUNT_PREFIX, NEWEST, PAGE, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
+from .records import ACCOUNT_PREFIX, NEWEST, PAGE, PERSON_PREFIX, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
 
 TIMEOUT_S = 60.0
 ACCOUNTS_PER_REQUEST = 500
@@ -46,8 +46,8 @@ def transaction_of(client: Client | AsyncClient, transfer: Transfer) -> Any:
 
 
 def find_tickets(client: Client | AsyncClient, field: str, value: str) -> Any:
-    """A query for a buyer names the hash tag, as a collection with that shard key does."""
-    return client.find(field, value, hash_tag=value if field == "buyer" else None)
+    """A query for a buyer has the prefix of its shard, as a collection with that shard key sends it."""
+    return client.query({field: value}, prefix=f"{TICKET_PREFIX}{{{value}}}/" if field == "buyer" else TICKET_PREFIX)
 
 
 class Ringhold:
@@ -61,19 +61,23 @@ class Ringhold:
     def set(self, record: tuple[bytes, bytes]) -> None:
         self._client.set(*record)
 
+    def create_indexes(self) -> None:
+        for field in ("city", "age"):
+            self._client.create_index(field, prefix=PERSON_PREFIX, fields=[field])
+
     def page(self, city: bytes) -> list[tuple[bytes, bytes, bytes]]:
-        records = (match.record for match in self._client.find("city", city, limit=PAGE))
-        return [(record.key, record.value, record.indexes["city"][0]) for record in records]
+        records = self._client.query({"city": city.decode()}, prefix=PERSON_PREFIX, limit=PAGE)
+        return [(record.key, record.value, json.loads(record.value)["city"].encode()) for record in records]
 
     def count(self, city: bytes) -> int:
-        return self._client.count_matches("city", city)
+        return self._client.query({"city": city.decode()}, prefix=PERSON_PREFIX).count()
 
     def index_tickets(self) -> None:
         for field in TICKET_FIELDS:
             self._client.create_index(field, prefix=TICKET_PREFIX, fields=[field], unique=field == "serial")
 
     def tickets(self, query: tuple[str, str]) -> list[bytes]:
-        return [match.record.value for match in find_tickets(self._client, *query)]
+        return [record.value for record in find_tickets(self._client, *query)]
 
     def index_sales(self) -> None:
         for table, fields in sales.INDEXES.items():
@@ -93,7 +97,8 @@ class Ringhold:
         return {group.key: group["revenue"] for group in summed.groups}
 
     def newest(self, customer: str) -> list[bytes]:
-        return [match.record.key for match in self._client.find("by_customer", customer, descending=True, limit=NEWEST)]
+        found = self._client.query({"customer": customer}, prefix="order/", order_by="-created", limit=NEWEST)
+        return [record.key for record in found]
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         for first in range(0, len(keys), ACCOUNTS_PER_REQUEST):
@@ -130,8 +135,7 @@ class AsyncRinghold:
         await self._client.set(*record)
 
     async def load(self, people: Sequence[Person]) -> None:
-        sets = [Set(key, value, {"city": city, "age": age}) for key, value, city, age in people]
-        raise_errors(await self._client.batch(sets))
+        raise_errors(await self._client.batch([Set(each.key, each.value) for each in people]))
 
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
         raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
@@ -142,11 +146,10 @@ class AsyncRinghold:
         raise_errors(await self._client.batch(sets))
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
-        return [match.record.value async for match in find_tickets(self._client, *query)]
+        return [record.value async for record in find_tickets(self._client, *query)]
 
-    async def tickets_by_filter(self, query: tuple[str, str]) -> list[bytes]:
-        field, value = query
-        return [record.value async for record in self._client.query({field: value}, prefix=TICKET_PREFIX)]
+    async def tickets_by_index(self, query: tuple[str, str]) -> list[bytes]:
+        return [match.record.value async for match in self._client.find(*query)]
 
     async def batch(self, records: Sequence[tuple[bytes, bytes]]) -> None:
         raise_errors(await self._client.batch([Set(*each) for each in records]))

@@ -27,7 +27,7 @@ ROWS = {
     f"{workload}_{callers}": (f"{title}, {who}", workload, callers)
     for workload, title in QUERIES.items()
     for callers, who in ((1, "1 caller"), (CALLERS, f"{CALLERS} callers"))
-} | {"query_16": (f"The same by `query`, {CALLERS} callers", "query", CALLERS)}
+} | {"find_16": (f"The same by `find`, {CALLERS} callers", "find", CALLERS)}
 PAGE_ROWS = {
     "filtered_page": f"Filtered page of {PAGE} records",
     "page_by_entries": "Filtered page, with the field in the index",
@@ -68,7 +68,7 @@ def comparisons(contestants: Sequence[Contestant], stored: int) -> Iterator[Comp
     """Only Ringhold has two calls for an equality, and etcd has no filters."""
     for name, (title, workload, callers) in ROWS.items():
         task = Task(workload, callers, stored)
-        measured = [each for each in contestants if workload != "query" or each.kind == "ringhold"]
+        measured = [each for each in contestants if workload != "find" or each.kind == "ringhold"]
         yield Comparison(name, title, [ClientCase(each.name, each, task) for each in measured])
     for name, title in PAGE_ROWS.items():
         task = Task(name, 1, SALES_PER_TICKET * stored)
@@ -78,9 +78,9 @@ def comparisons(contestants: Sequence[Contestant], stored: int) -> Iterator[Comp
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
     yield from figures_against(rows, TARGETS)
     runs = {row.name: row.runs for row in rows}
-    if {"query_16", "equality_16"} <= runs.keys():
-        for system, by_query in runs["query_16"].items():
-            ratio = ratio_within_rounds(by_query, runs["equality_16"][system], rate)
+    if {"find_16", "equality_16"} <= runs.keys():
+        for system, by_find in runs["find_16"].items():
+            ratio = ratio_within_rounds(runs["equality_16"][system], by_find, rate)
             title = f"Equality by `query`, {system}"
             yield Figure(f"query_{system}", title, ratio, BY_QUERY, BY_QUERY_MIN, is_at_least=True)
 

@@ -55,14 +55,14 @@ class Task:
 
 def gets(task: Task, rng: Random) -> Calls:
     while True:
-        key = records.key_of(int(rng.random() * task.stored))
-        yield key, records.value_of(key)
+        person = records.person(int(rng.random() * task.stored), task.stored)
+        yield person.key, person.value
 
 
 def sets(task: Task, rng: Random) -> Calls:
     """Each value is new, because MongoDB skips a write that changes nothing. The loaded records stay as they are."""
     while True:
-        yield (records.key_of(task.stored + int(rng.random() * task.stored)), rng.randbytes(records.VALUE_BYTES)), None
+        yield (records.unindexed_key_of(int(rng.random() * task.stored)), rng.randbytes(records.VALUE_BYTES)), None
 
 
 @cache
@@ -174,7 +174,7 @@ WORKLOADS = {
     "unique": ("tickets", lookups("serial")),
     "shard_key": ("tickets", lookups("buyer")),
     "equality": ("tickets", lookups("show")),
-    "query": ("tickets_by_filter", lookups("show")),
+    "find": ("tickets_by_index", lookups("show")),
     "load_sales": ("load_sales", partial(sale_loads, "sale")),
     "load_resales": ("load_sales", partial(sale_loads, "resale")),
     "filtered_page": ("filtered_page", partial(filtered_pages, "sale")),

@@ -1,5 +1,6 @@
 """The records of the measurements. Each is computed from its number, so that any answer can be checked."""
 
+from base64 import b64encode
 from hashlib import shake_128
 from typing import NamedTuple
 
@@ -9,6 +10,7 @@ PER_CUSTOMER = 1_000
 NEWEST = 10
 VALUE_BYTES = 100
 FEW_MATCHES = 5
+PERSON_PREFIX = b"p"
 TICKET_PREFIX = "ticket/"
 TICKET_FIELDS = ("serial", "buyer", "show")
 ACCOUNT_PREFIX = b"account/"
@@ -17,7 +19,7 @@ OPENING_BALANCE = 10**9
 
 
 class Person(NamedTuple):
-    """A record with two indexed fields."""
+    """A JSON record with two indexed fields."""
 
     key: bytes
     value: bytes
@@ -51,12 +53,11 @@ def scrambled(number: int) -> int:
 
 
 def key_of(number: int) -> bytes:
-    return b"p%015d" % scrambled(number)
+    return b"%s%015d" % (PERSON_PREFIX, scrambled(number))
 
 
-def value_of(key: bytes) -> bytes:
-    """A value that does not compress."""
-    return shake_128(key).digest(VALUE_BYTES)
+def unindexed_key_of(number: int) -> bytes:
+    return b"q%015d" % scrambled(number)
 
 
 def city_of(number: int, records: int) -> bytes:
@@ -65,14 +66,16 @@ def city_of(number: int, records: int) -> bytes:
 
 
 def person(number: int, records: int) -> Person:
-    key = key_of(number)
-    return Person(key, value_of(key), city_of(number, records), b"%02d" % (number % 83))
+    """Random text fills the value up to VALUE_BYTES."""
+    key, city, age = key_of(number), city_of(number, records), b"%02d" % (number % 83)
+    text = b'{"city":"%s","age":"%s","note":"%s' % (city, age, b64encode(shake_128(key).digest(VALUE_BYTES)))
+    return Person(key, text[: VALUE_BYTES - 2] + b'"}', city, age)
 
 
 def first_page(city: int, records: int) -> list[tuple[bytes, bytes, bytes]]:
     """Key, value and city of the first records of a city, in the order of their keys."""
     numbers = sorted(range(city, records, records // PER_CITY), key=scrambled)[:PAGE]
-    return [(key, value_of(key), city_of(city, records)) for key in map(key_of, numbers)]
+    return [person(number, records)[:3] for number in numbers]
 
 
 def ticket(number: int, tickets: int) -> Ticket:

@@ -55,6 +55,8 @@ def page_rows(folder: Path, stored: int, stack: ExitStack) -> Iterator[Compariso
     """Both clients ask the same cluster."""
     contestant = start_ringhold("pages", folder / "pages", stack, ENGINE)
     stack.enter_context(contestant.turn())
+    with contestant.driver() as driver:
+        driver.create_indexes()
     contestant.run(Task("load", LOADERS, stored, end=stored))
     contestant.reopen()
     for name in ("page", "count"):

@@ -105,8 +105,8 @@ def test_queries_are_judged_by_their_peers_and_by_find() -> None:
     """One cell has the ratios of both engines."""
     fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (400, 100))
     rows = [
-        Row("equality_16", "Equality", {manual.OURS: fast}),
-        Row("query_16", "Query", {manual.OURS: slow}),
+        Row("equality_16", "Equality", {manual.OURS: slow}),
+        Row("find_16", "Find", {manual.OURS: fast}),
         Row("filtered_page", "Page", {manual.OURS: fast, manual.name_of("sqlite"): slow, "sharded MongoDB": fast}),
     ]
     report = Report("lookups", "", {}, rows)
