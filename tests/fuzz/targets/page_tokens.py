@@ -6,11 +6,14 @@ from fuzz.choices import Choices
 from xxhash import xxh3_64_digest, xxh32_digest
 
 from ringhold.api._internal.documents.json_forms import token_text
+from ringhold.api._internal.indexes.index_fields import IndexField
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
+from ringhold.node.gateway.leader.sort_positions import SortPositions
 from ringhold.node.gateway.queries.execution.counts import decode_count_position
-from ringhold.node.storage.keyspace import bounds_after, make_pair, prefix_bounds, split_pair
+from ringhold.node.statemachine.query_spec import SortIndex, Sorting
+from ringhold.node.storage.keyspace import Bounds, bounds_after, make_pair, prefix_bounds, split_pair
 
 GROUPS = range(1, 33)
 BOUNDS = prefix_bounds(b"a")
@@ -26,9 +29,19 @@ def check_token_of_client(data: bytes) -> None:
     assert pages.decode_token(pages.encode_token(b"1234", *decoded), b"1234") == decoded
 
 
+def check_position_of_sort(position: bytes) -> None:
+    """Any position translates to a range of an index, in any direction."""
+    sorting = Sorting((IndexField.parse("a"), IndexField.parse("b")), frozenset({1}), descending=True, examined_max=1)
+    for fields, descending in ((1, ()), (2, (0,)), (2, (1,))):
+        positions = SortPositions(sorting, SortIndex(b"", fields, fields, frozenset(descending)))
+        start, end = positions.entries_within(Bounds(position, position))
+        assert not end or start <= end
+
+
 def check(data: bytes) -> None:
     """A token is refused with InvalidRequest, or the next page stays within the bounds of the query."""
     check_token_of_client(data)
+    check_position_of_sort(data)
     choices = Choices(data)
     if choices.byte() % 4 == 3:
         token = choices.rest()

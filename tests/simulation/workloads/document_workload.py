@@ -684,6 +684,9 @@ class DocumentClient(WorkloadClient):
         query = PlannedQuery.draw(self._rng, TEXTS, self._address())
         order = self._rng.choice((("n", "-write"), ("-n", "write"), ("write",), ("-write", "-n")))
         await self._read_explained(query._replace(order_by=order, offset=self._rng.choice((0, 0, 1, 3))))
+        if order[0].startswith("-"):
+            by_city = ("-city",) if order[0] == "-n" else ("-city", "-n")
+            await self._read_explained(PlannedQuery.by_optional_city(TEXTS, by_city))
 
     async def _use_union(self) -> None:
         query = PlannedQuery.draw_union(self._rng, TEXTS)
@@ -699,7 +702,8 @@ class DocumentClient(WorkloadClient):
         while (request := pages.next_request()) is not None:
             matches = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, pages.accept))
             if isinstance(matches, RingholdError):
-                if pages.explanation and pages.explanation.sorted_by and matches.reason == "BAD_PAGE_TOKEN":
+                is_sort = pages.explanation and (pages.explanation.sorted_by or "-city" in (query.order_by or ()))
+                if is_sort and matches.reason == "BAD_PAGE_TOKEN":
                     # Any index may have said how the sort reads a field, also beside a scan.
                     self._check_query_failure(IndexQuery(tuple(map(Selection, NAMES))), matches, began)
                 elif pages.explanation and pages.explanation.index:
@@ -713,6 +717,8 @@ class DocumentClient(WorkloadClient):
         self._report(query, query.problems(self._ledger, began, records, is_lookup=is_lookup))
         self._trace.count("found by a chosen index" if pages.explanation.index else "found by a scan", len(records))
         self._trace.count("found by united indexes", len(records) * (len(pages.explanation.indexes) > 1))
+        is_by_city = pages.explanation.index and "-city" in (query.order_by or ())
+        self._trace.count("sorted by the index of an optional field", len(records) * bool(is_by_city))
         self._trace.count("sorted by the nodes", len(records) * bool(pages.explanation.sorted_by))
 
     async def _criteria_page(self, request: queries_pb2.QueryRequest, accept: Callable[..., Any]) -> Any:
@@ -742,6 +748,8 @@ class DocumentClient(WorkloadClient):
         wanted = {rng.choice(("city", "city", "tags")): {"$gte": ""}, "write": {"$prefix": "#"}}
         query = PlannedQuery(wanted, b"order/", None, str(rng.choice(self._tags)) if rng.random() < 0.7 else None)
         await self._count(query)
+        if query.hash_tag is None:  # an index may cover this filter
+            await self._count(query._replace(filter={next(iter(wanted)): rng.choice(TEXTS)}))
 
     async def _count(self, query: PlannedQuery) -> None:
         """Between its pages it moves matches."""

@@ -48,6 +48,12 @@ class PlannedQuery(NamedTuple):
         hash_tag = str(rng.choice(TAGS)) if rng.random() < 0.25 else None
         return cls({"$or": branches, "write": {"$prefix": "#"}}, b"order/", None, hash_tag)
 
+    @classmethod
+    def by_optional_city(cls, texts: Sequence[str], order: tuple[str, ...]) -> Self:
+        """Its filter bounds no field, so an index on the city can only supply the records that have one."""
+        sortable = {"$nor": [{"city": {"$nin": [*texts, None]}}], "city.0": {"$exists": False}}
+        return cls({**sortable, "write": {"$prefix": "#"}}, b"order/", order, None)
+
     def pages(self, page_size: int, *, explain: bool = True) -> QueryPages:
         criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
         request = query_request(criteria, self.order_by, None)
@@ -101,5 +107,7 @@ class PlannedQuery(NamedTuple):
         documents = ordered = list(map(json.loads, values))
         for text in reversed(self.order_by or ()):
             name = text.lstrip("-")
-            ordered = sorted(ordered, key=lambda it, name=name: (name in it, it.get(name)), reverse=text != name)
+            ordered = sorted(
+                ordered, key=lambda it, name=name: (it.get(name) is not None, it.get(name)), reverse=text != name
+            )
         return ordered == documents
