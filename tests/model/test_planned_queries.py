@@ -303,7 +303,7 @@ async def test_a_refusal_says_what_to_do():
             ),
             ({"genre": "A"}, {"order_by": "title"}, "'by_title' has title:caseless: write that in the order"),
             ({"name": "A", "at": since}, {}, "index create by_name_at --prefix u/ --field name --field at:datetime"),
-            ({"name": "A"}, {"order_by": "-age", "allow_scan": True}, "'by_age' is in that order.* --field age$"),
+            ({"name": "A"}, {"order_by": "age", "allow_scan": True}, "'by_age' is in that order.* --field age$"),
             ({"name": "A"}, {"order_by": "-at"}, "--field name --field at$"),
             ({}, {"order_by": "at"}, "An index has no entry .* --field at$"),
             ({"age": {"$ne": None}}, {"order_by": "age"}, "give age a value or a range"),

@@ -5,7 +5,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
-from .._core.hints import warn_after_write
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
 from .field_warnings import check_filter, check_removals
@@ -86,6 +85,8 @@ class StoredActions:
         explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
         record, warnings = self._sender.run(call)
         for message in warnings:
+            from .._core.hints import warn_after_write  # a program without warnings starts faster
+
             warn_after_write(message)
         if record is None or self._decoded is None:
             return record

@@ -6,7 +6,8 @@ attempts of a call have the same sort id, through any gateway. The sort began wi
 
 import asyncio
 from collections.abc import Callable, Coroutine, Hashable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Generic, TypeVar
 
@@ -33,6 +34,7 @@ class RunningSort(Generic[Answer]):
     task: asyncio.Task[Answer]
     wanted_at: float
     waiters: int = 0
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class RunningSorts(Generic[Answer]):
@@ -49,15 +51,17 @@ class RunningSorts(Generic[Answer]):
         loop = asyncio.get_running_loop()
         if (sort := self._sorts.get(key)) is None:
             sort = self._sorts[key] = RunningSort(loop.create_task(start()), loop.time())
+            sort.task.add_done_callback(lambda _: sort.ended.set())
             owner = self._supervisor.spawn("sort", self._own(key, sort))
             owner.add_done_callback(lambda _: sort.task.cancel())
         sort.waiters += 1
         try:
-            await asyncio.wait([sort.task], timeout=None if timeout_s == inf else timeout_s)
+            async with asyncio.timeout(None if timeout_s == inf else timeout_s):
+                await sort.ended.wait()
         finally:
             sort.waiters -= 1
             sort.wanted_at = loop.time()
-        if not sort.task.done() or sort.task.cancelled():
+        if sort.task.cancelled():
             raise TimeoutError
         return sort.task.result()
 
@@ -66,7 +70,9 @@ class RunningSorts(Generic[Answer]):
         began_at = now()
         try:
             while not task.done() and (sort.waiters or now() < sort.wanted_at + ABANDONED_S):
-                await asyncio.wait([task], timeout=CHECK_INTERVAL_S)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(CHECK_INTERVAL_S):
+                        await sort.ended.wait()
             # The waiters raise the error of a sort. Without any, the retry sorts again and meets it too.
             if task.done() and task.exception() is None and now() - began_at > QUICK_S:
                 await self._keep(task.result())

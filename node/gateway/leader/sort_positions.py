@@ -27,6 +27,8 @@ AFTER_ALL_FIELDS = b"\xff" * (len(NULL_FIELD) * FIELDS_MAX)
 
 
 class SortPositions:
+    """For one sort and its index."""
+
     def __init__(self, sorting: Sorting, index: SortIndex) -> None:
         self._inverted = sorting.inverted
         self._index = index
