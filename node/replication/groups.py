@@ -18,7 +18,7 @@ from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView
-from ..storage.warming import Warming
+from ..storage.warming import QUERY_PROBE_INTERVAL_S, Warming
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,
@@ -60,8 +60,8 @@ class Groups:
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
         self.get_warming = Warming(engine, clock.now)
-        self.page_warming = Warming(engine, clock.now)
-        self.seek_warming = Warming(engine, clock.now)
+        self.page_warming = Warming(engine, clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
+        self.seek_warming = Warming(engine, clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas
@@ -107,6 +107,11 @@ class Groups:
         """Whether the local replica is healthy and believes that it leads. This alone does not permit a read."""
         replica = self._replicas.get(group)
         return replica is not None and replica.is_leader and replica.is_healthy
+
+    def groups_led(self, groups: Iterable[int]) -> list[int]:
+        """The subset of `groups` for which `is_leader` holds. Every small query asks this of all partitions."""
+        replica_of = self._replicas.get
+        return [group for group in groups if (it := replica_of(group)) and it.leader_state and it.is_healthy]
 
     def is_supported_leader(self, group: int) -> bool:
         """Whether this node leads with a read lease, or would have one but for `reads = quorum`.

@@ -23,6 +23,8 @@ PROBE_INTERVAL_S = 0.01
 PROBING_SHARE_MAX = 0.01
 """Of the event loop's time, while the rows are cold."""
 PROBE_INTERVAL_S_MAX = 1.0
+QUERY_PROBE_INTERVAL_S = 0.1
+"""While the rows are warm. At the usual interval, probes would add several percent to the CPU time of a small query."""
 
 
 class Warming:
@@ -31,8 +33,9 @@ class Warming:
     Rows count as cold from the moment at which the score of the probes reaches COLD_SCORE, until it is 0 again.
     """
 
-    def __init__(self, engine: Engine, now: Callable[[], float]) -> None:
+    def __init__(self, engine: Engine, now: Callable[[], float], *, warm_interval_s: float = PROBE_INTERVAL_S) -> None:
         self.is_cold = False
+        self._warm_interval_s = warm_interval_s
         self._engine = engine
         self._now = now
         self._score = 0
@@ -73,7 +76,7 @@ class Warming:
             self._probe_at = -inf
         else:
             pause_s = min(PROBE_INTERVAL_S_MAX, waited_s / PROBING_SHARE_MAX)
-            self._probe_at = self._now() + max(PROBE_INTERVAL_S, pause_s)
+            self._probe_at = self._now() + max(PROBE_INTERVAL_S if self.is_cold else self._warm_interval_s, pause_s)
 
     def _timed_read(self, key: bytes) -> tuple[bytes | None, float]:
         began_at = self._now()

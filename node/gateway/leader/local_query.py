@@ -147,7 +147,7 @@ class LocalQueries:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
         if not self._passes.is_wanted((self._select_with_lease, self._led)):  # else the belief is of this iteration
             groups = range(group_of_partition(0), group_of_partition(partitions))
-            self._led = tuple(filter(self._groups.is_leader, groups))
+            self._led = tuple(self._groups.groups_led(groups))
         return self._led
 
     async def query(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
