@@ -44,7 +44,7 @@ class Aggregate(QuietQuery):
             named = NamedAggregation.parse(**self.question.arguments())
             named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(self.refuse_if)))
             criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
-            return repr(self.question.shown(await fetch_aggregate(session.client, criteria, named, None, None)))
+            return repr(self.question.shown(await fetch_aggregate(session.client._sender, criteria, named, None, None)))
         selection = {"filter": self.filter, "prefix": self.prefix, "hash_tag": self.hash_tag, "allow_scan": True}
         return repr(self.question.shown(await session.client.aggregate(**self.question.arguments(), **selection)))
 
