@@ -2,25 +2,32 @@
 
 Three nodes run on this machine. Each worker is a task with a client of its own, and does nothing with its jobs, so all
 want the same one. The jobs stay in the index, behind the position of the open ones. See docs/internals/benchmarks.md.
+
+With `--backlog`, it instead compares claims and empty polls on a small and a large queue, each on its own node.
 """
 
 import argparse
 import asyncio
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from statistics import median
 from time import perf_counter
 from typing import Any, ClassVar
 
-from ringhold import AsyncClient, Index, Set
+from ringhold import AsyncClient, Client, Collection, Index, Set
 from ringhold.testing import LocalCluster
 
 WORKERS = 8
 PREFIX = "job/"
 OPEN = {"state": "open"}
 POLLS = 50
+PRIORITIES = 5
+BY_PRIORITY = ("-priority", "due")
+WAITING = (2_000, 200_000)
+SCHEDULED = (0, 20_000)
 
 
 @dataclass
@@ -89,13 +96,77 @@ async def measure(cluster: LocalCluster, jobs: int, rounds: int) -> None:
         print(f"a poll of the drained queue: {await queue.poll_ms():.1f} ms")
 
 
+@dataclass
+class Letter:
+    __indexes__: ClassVar = (Index("by_due", "due"),)
+
+    due: datetime
+    priority: int
+    state: str = "open"
+
+
+class UrgentLetter(Letter):
+    __indexes__: ClassVar = (Index("next", "state", *BY_PRIORITY),)
+
+
+def filled(client: Client, model: type[Letter], prefix: str, jobs: int, first_due: datetime) -> Collection[Any, Any]:
+    queue = client.collection(model, prefix=prefix, index_prefix=prefix)
+    queue.ensure_indexes()
+    for start in range(0, jobs, 1_000):
+        numbers = range(start, min(jobs, start + 1_000))
+        queue.batch([Set(str(it), model(first_due + timedelta(seconds=it), it % PRIORITIES)) for it in numbers])
+    if client.count(prefix=prefix) != jobs:
+        raise RuntimeError(f"not all {jobs} jobs were stored")
+    return queue
+
+
+def compare(
+    title: str, queues: Sequence[Collection[Any, Any]], wanted: Mapping[str, Any], order: Sequence[str], *, finds: bool
+) -> None:
+    """Prints the median times of `patch_first` on the small and the large queue, which take turns."""
+    times: list[list[float]] = [[], []]
+    for _ in range(2 * POLLS):
+        for queue, own in zip(queues, times, strict=True):
+            began = perf_counter()
+            ready = queue.query({**wanted, "due": {"$lte": datetime.now(UTC)}}, order_by=order)
+            job = ready.patch_first({"state": "taken"})
+            own.append(1000 * (perf_counter() - began))
+            if (job and job.value.priority) != (PRIORITIES - 1 if finds else None):
+                raise RuntimeError(f"{title} has returned {job}")
+    small, large = map(median, times)
+    print(f"{title}: {small:.1f} ms and {large:.1f} ms, ratio {large / small:.2f}", flush=True)
+
+
+def measure_backlog(settings: Mapping[str, Any]) -> None:
+    with ExitStack() as stack:
+        clusters = [stack.enter_context(LocalCluster(settings=settings)) for _ in WAITING]
+        clients = [stack.enter_context(each.client(timeout=60)) for each in clusters]
+
+        def queues(model: type[Letter], prefix: str, sizes: Sequence[int], days: int) -> list[Collection[Any, Any]]:
+            due = datetime.now(UTC) + timedelta(days=days)
+            return [filled(client, model, prefix, size, due) for client, size in zip(clients, sizes, strict=True)]
+
+        title = f"an empty poll of {SCHEDULED} scheduled jobs"
+        compare(title, queues(Letter, "plain/", SCHEDULED, days=1), {}, ["due"], finds=False)
+        scheduled = queues(UrgentLetter, "scheduled/", SCHEDULED, days=1)
+        compare(f"{title} with priorities", scheduled, OPEN, BY_PRIORITY, finds=False)
+        waiting = queues(UrgentLetter, "waiting/", WAITING, days=-10)
+        compare(f"a claim among {WAITING} waiting jobs", waiting, OPEN, BY_PRIORITY, finds=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=150, help="in each run")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--partitions", type=int, default=32)
+    parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
+    parser.add_argument("--backlog", action="store_true", help="compare a small and a large queue")
     given = parser.parse_args()
-    with LocalCluster(3, settings={"partitions": given.partitions}) as cluster:
+    settings = {"partitions": given.partitions, "engine": given.engine}
+    if given.backlog:
+        measure_backlog(settings)
+        return
+    with LocalCluster(3, settings=settings) as cluster:
         asyncio.run(measure(cluster, given.jobs, given.rounds))
 
 
