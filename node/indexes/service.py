@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from ...api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES, SIGNED_RULES
+from ...api._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, notation_of
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
@@ -101,7 +101,7 @@ class IndexService:
     ) -> pb2.CreateIndexResponse:
         sent = sent_definition(request)
         rules_max = request.rules_max or rules_max
-        name = parse_requested(sent, POSITION_RULES).name  # what a sign means depends on the existing index
+        name = parse_requested(sent, notation_of(sent.fields)).name
         self.catalogs.check_enabled()
         coordinator, is_new, user = self.coordinator, False, self._permissions(author)
         while True:

@@ -155,6 +155,18 @@ async def test_an_index_on_a_field_named_with_a_minus_keeps_its_meaning():
             await client.create_index("mistaken", fields=["x", "-y"])
 
 
+@virtual_time
+async def test_options_name_the_parents_of_a_descending_field_without_its_sign():
+    fields = ("-trip.end:datetime:zone=UTC:trip.was=journey",)
+    async with client_of(1) as client:
+        await store(
+            client, {"1": {"trip": {"end": "2026-01-01T00:00:00"}}, "2": {"journey": {"end": "2026-01-02T00:00:00"}}}
+        )
+        for declare in (client.create_index, client.rebuild_index):
+            assert (await declare("i", fields=fields)).fields == fields
+            assert await keys_of(client.find("i")) == [b"2", b"1"]
+
+
 @dataclass
 class Job:
     __indexes__ = (Index("next", *NEXT), Index("latest", "-due", zone="UTC"))

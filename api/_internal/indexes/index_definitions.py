@@ -174,6 +174,27 @@ def needs_sign(text: str) -> bool:
     return text.startswith(("-", "+-", "++"))
 
 
+def notation_of(texts: Sequence[str]) -> int:
+    """The rules by which to check requested fields before it is known whether an existing index ignores their signs.
+
+    Some fields are valid only with signs, because their options name a parent: "-a.b:a.was=c".
+    """
+    for text in [each for each in texts[:FIELDS_MAX] if each != without_sign(each)]:
+        try:
+            IndexField.parse(text)
+        except InvalidRequest:
+            return SIGNED_RULES
+    return LATEST_RULES
+
+
+def with_resolved_zone(text: str) -> str:
+    """A field as a client sends it."""
+    if ":zone=" not in text:
+        return text
+    sign = text[0] if notation_of([text]) == SIGNED_RULES else ""
+    return sign + str(IndexField.parse(text.removeprefix(sign)))
+
+
 def signed_texts(fields: Iterable[IndexField], descending: Container[int]) -> tuple[str, ...]:
     """The fields in the notation of SIGNED_RULES, with a "+" only before a name that begins with a sign."""
     texts = []

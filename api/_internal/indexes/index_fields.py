@@ -179,11 +179,6 @@ def _check_size(text: str, transitions_bytes: int) -> None:
         raise invalid_definition(f"a path has at most {PATH_BYTES_MAX} bytes, and with options {FIELD_BYTES_MAX}")
 
 
-def with_resolved_zone(text: str) -> str:
-    """A field as a client sends it."""
-    return str(IndexField.parse(text)) if ":zone=" in text else text
-
-
 def parse_zone(text: str) -> TimeZone:
     try:
         return TimeZone.parse(text)

@@ -140,7 +140,6 @@ from .query_warnings import (
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
 from .sender import AsyncSender
-from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs
 from .transact import AsyncTransaction
 from .view import AsyncView
 from .watch import AsyncWatch, PresentPage
@@ -1141,6 +1140,8 @@ class AsyncClient:
         Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
         if the name is in use.
         """
+        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
         if rules is None:
@@ -1184,6 +1185,8 @@ class AsyncClient:
 
         Raises ChangeRefused if the index does not exist or is already being rebuilt with a different definition.
         """
+        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
         await fit_signs_to_cluster(self._sender, request, timeout)

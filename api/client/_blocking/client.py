@@ -142,7 +142,6 @@ from .query_warnings import (
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result, read_and_write
 from .sender import Sender
-from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs
 from .transact import Transaction
 from .view import View
 from .watch import PresentPage, Watch
@@ -1133,6 +1132,8 @@ class Client:
         Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
         if the name is in use.
         """
+        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
         if rules is None:
@@ -1176,6 +1177,8 @@ class Client:
 
         Raises ChangeRefused if the index does not exist or is already being rebuilt with a different definition.
         """
+        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
         fit_signs_to_cluster(self._sender, request, timeout)

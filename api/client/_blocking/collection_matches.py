@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 from ....ring.feature_levels import VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
-from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
+from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields, without_directions
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
@@ -250,7 +250,7 @@ def count_values(
     leading = sum(not isinstance(each, Between | StartsWith) for each in given)
     counts: dict[bytes | None, int] = {}
     for page in selected_entries(client, index, query):
-        for whole in (value for value, record in page if wanted.matches(record)):
+        for whole in (without_directions(value) for value, record in page if wanted.matches(record)):
             value = split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole
             counts[value] = counts.get(value, 0) + 1
     return in_order_of_values(counts)

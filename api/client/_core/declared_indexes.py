@@ -10,13 +10,13 @@ from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
 from ..._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
     FIRST_RULES,
-    LATEST_RULES,
     POSITION_RULES,
     SIGNED_RULES,
     IndexDefinition,
+    notation_of,
     why_outdated,
+    with_resolved_zone,
 )
-from ..._internal.indexes.index_fields import with_resolved_zone
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
 from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
@@ -189,7 +189,7 @@ def create_request(
         to_bytes("prefix", prefix),
         texts,
         unique,
-        LATEST_RULES if rules is None else rules,
+        notation_of(texts) if rules is None else rules,
         canonical_filter(filter) or "",
     )
     definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
@@ -231,7 +231,8 @@ def rebuild_request(
         request.prefix = to_bytes("prefix", prefix)
     if fields is not None:
         texts = field_texts(fields)
-        IndexDefinition.parse(name, request.prefix, texts)  # on the wire, an empty list would keep the fields
+        # On the wire, an empty list would keep the fields.
+        IndexDefinition.parse(name, request.prefix, texts, rules=notation_of(texts))
         request.fields.extend(texts)
         request.rules_max = SIGNED_RULES
     if unique is not None:
