@@ -14,7 +14,7 @@ from pathlib import Path
 
 from ...api._internal.host.durability import write_durably
 from ...api._internal.host.system import IS_POSIX
-from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
+from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret, restrict_access
 from ..datadir.folder import IDENTITY_FILE, LOCK_FILE, read_identity
 from ..datadir.process_folders import further_members
 from ..runtime.signals import exit_text
@@ -58,8 +58,11 @@ class OpenDirectory:
     @property
     def is_replaced(self) -> bool:
         """Whether the directory was deleted or moved while it was open, as by a notebook cell that starts afresh."""
-        lock_file = self.path / OWNER_LOCK_FILE
-        return not lock_file.exists() or not os.path.samestat(lock_file.stat(), self._lock_status)
+        return not self.is_at(self.path)
+
+    def is_at(self, path: Path) -> bool:
+        lock_file = path / OWNER_LOCK_FILE
+        return lock_file.exists() and os.path.samestat(lock_file.stat(), self._lock_status)
 
     def ensure_running(self) -> None:
         """Returns when the node serves. Raises FolderError, ClusterSecretError and OSError."""
@@ -87,6 +90,7 @@ class OpenDirectory:
             settings |= {"cluster": identity.cluster, "engine": identity.engine}
         if not secret_file.exists():  # it is kept elsewhere, and `ringhold serve` must not find a wrong one here later
             secret_file = token_file
+        restrict_access(secret_file)  # as `serve` does: git and zip files don't keep its mode
         write_durably(token_file, self.token.encode())
         node = LocalNode(identity.name if identity else "local", self.grpc, self._http, self.path)
         command = serve_command(node, [node], secret_file)
@@ -158,6 +162,9 @@ class OpenDirectories:
             raise RuntimeError(f"can't open {path}: {error}") from None
 
     def _lease(self, path: Path) -> DirectoryLease:
+        for former, moved in self._by_path.copy().items():
+            if moved.is_at(path) and moved.is_replaced and self._by_path.pop(former, None) is not None:
+                moved.close()  # its node still uses the former path
         # Unlisted until it has its lease, or a garbage collection in between could close it.
         directory = self._by_path.pop(path, None)
         if directory is not None and directory.is_replaced:
@@ -175,7 +182,7 @@ class OpenDirectories:
     def close_unused(self) -> None:
         with self._lock:
             for path, directory in self._by_path.copy().items():
-                if not directory.leases and self._by_path.pop(path, None):
+                if not directory.leases and self._by_path.pop(path, None) is not None:
                     directory.close()
 
     def abandon(self, directory: OpenDirectory, lease_id: int) -> None:

@@ -178,7 +178,7 @@ class Dispatcher:
     def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
         """Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients."""
         assert method.for_unnamed is not None
-        handler = self.handlers[method]
+        handler: Handler = self.handlers[method]
         if not isinstance(request, bytes):
             return handler
         if method.for_0_4 is not None and caller.release == "0.4.0":

@@ -10,14 +10,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
 
+import grpc
 import psutil
 import pytest
+from support.fronts import channel_over
+from support.network_peers import KINDS, PeerAddress, hello_status
 from support.nodes import wait_until
 from support.ports import free_ports
 from support.transcripts import check_commands
 
 from ringhold import AccessDenied, AsyncClient, Client, Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
 from ringhold.node.datadir.folder import DataFolder
 from ringhold.node.local import children
@@ -63,16 +69,30 @@ def status_of(address: str, method: str, path: str, token: str = "") -> int:
 def check_is_private(client: Client, path: Path) -> None:
     (process,) = nodes_of(path)
     assert {each.laddr.ip.removeprefix("::ffff:") for each in process.net_connections()} == {"127.0.0.1"}
-    assert [each for each in (path, *path.iterdir()) if each.stat().st_mode & 0o077] == []
+    assert [each for each in (path, *path.rglob("*")) if each.stat().st_mode & 0o077] == []
     (node,) = client.admin.topology().nodes
     for token in (None, "wrong"):
         with Client(node.grpc_address, token=token, timeout=60) as stranger, pytest.raises(AccessDenied, match="owner"):
             stranger.get("n")
     own = (path / "local.token").read_text()
+    with channel_over("direct", SimpleNamespace(grpc=node.grpc_address, http=node.http_address)) as direct:
+        get = direct.unary_unary("/ringhold.v1.KV/Get", GetRequest.SerializeToString)
+        assert get(GetRequest(key=b"n"), timeout=60, metadata=[("authorization", f"Bearer {own}")])
+        for headers in ([], [("authorization", "Bearer wrong")]):
+            with pytest.raises(grpc.RpcError) as refused:
+                get(GetRequest(key=b"n"), timeout=60, metadata=headers)
+            assert refused.value.code() == grpc.StatusCode.UNAUTHENTICATED
     for route in ("/v1/kv/n", "/metrics"):
         assert [status_of(node.http_address, "GET", route, token) for token in ("", "wrong", own)] == [401, 401, 200]
     assert status_of(node.http_address, "GET", "/console/") == 404
     assert status_of(node.http_address, "POST", f"{PATH_PREFIX}topology") == 401
+
+
+async def check_refuses_other_nodes(client: AsyncClient) -> None:
+    (node,) = (await client.admin.topology()).nodes
+    peer = PeerAddress(grpc=node.grpc_address, http=node.http_address, name=node.name)
+    for kind in KINDS:  # with another cluster's secret
+        assert await hello_status(peer, Hello(node_id="other"), kind) is grpc.StatusCode.UNAUTHENTICATED
 
 
 @pytest.mark.long
@@ -85,12 +105,13 @@ async def test_the_clients_of_a_process_share_one_private_node(tmp_path: Path) -
         with first:
             assert [first.increment("n"), dropped.increment("n")] == [1, 2]
             check_is_private(first, path)
+            await check_refuses_other_nodes(last)
         del dropped
         assert await last.increment("n") == 3
     assert nodes_of(path) == []
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_writes_survive_a_killed_application(tmp_path: Path) -> None:
     """Neither Ctrl-C nor the end of a fork stops the node, and a surviving fork does not keep the directory locked."""
     command = [sys.executable, "-c", OWNER, str(tmp_path)]
@@ -133,6 +154,18 @@ def test_a_deleted_directory_starts_empty_and_can_have_users(tmp_path: Path) -> 
                 assert root.increment("n") == 2
 
 
+@pytest.mark.exhaustive
+def test_a_directory_opens_after_a_move_and_without_its_file_modes(tmp_path: Path) -> None:
+    """A notebook may rename it while it is open, and git and zip files lose the modes."""
+    with Client.local(tmp_path / "old", timeout=60) as old:
+        old.increment("n")
+        path = (tmp_path / "old").rename(tmp_path / "new")
+        (path / "cluster-secret").chmod(0o644)
+        with Client.local(path, timeout=60) as new:
+            assert new.increment("n") == 2
+            assert nodes_of(tmp_path / "old") == []
+
+
 @pytest.mark.long
 def test_an_interrupted_start_leaves_nothing_running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The second attempt gets as far as the first."""
@@ -172,7 +205,7 @@ def test_the_guide_prints_what_it_says(tmp_path: Path) -> None:
     """A single server passes `health`, and `Client.local` opens its directory again."""
     markdown = GUIDE.read_text()
     (tmp_path / "visits.py").write_text(re.findall(r"```python\n(.*?)```", markdown, re.DOTALL)[0])
-    grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
-    addresses = {"RINGHOLD_GRPC": grpc, "RINGHOLD_HTTP": http, "RINGHOLD_ENDPOINTS": grpc}
+    addresses = {"RINGHOLD_GRPC": address, "RINGHOLD_HTTP": http, "RINGHOLD_ENDPOINTS": address}
     check_commands(markdown, tmp_path, environment | addresses)
