@@ -109,6 +109,11 @@ def test_redirected(wider, ringhold_client):
 def test_in_a_replaced_cluster(ringhold_cluster):
     assert connected.increment("own/n") == 1
 
+def test_with_a_cleared_environment(ringhold_cluster, monkeypatch):
+    monkeypatch.delenv("RINGHOLD_ENDPOINTS")
+    with Client() as client:
+        assert ringhold_cluster.endpoints[0] in repr(client)
+
 def test_without_the_fixture():
     assert connected.get("own/n").value == b"100"
     assert admin.topology().cluster_id == explicit.admin.topology().cluster_id
@@ -141,7 +146,7 @@ def test_the_fixtures(pytester, monkeypatch):
 def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_client):
     """Our own fixture stands for that cluster. The FastAPI recipe also has a module-level client."""
     pytester.makepyfile(app=FASTAPI_APP, test_app=FASTAPI_TESTS, test_clients=WITH_MODULE_CLIENTS)
-    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=5)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=6)
     assert [(each.key, each.value) for each in ringhold_client.scan()] == [(b"own/n", b"100")]
     assert ringhold_client.list_indexes() == []
 

@@ -1,7 +1,10 @@
 """Lets the pytest plugin send all clients without explicit endpoints to its cluster. See docs/guide/testing.md."""
 
+import os
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
+
+CLUSTER_VARIABLES = ("RINGHOLD_ENDPOINTS", "RINGHOLD_CONTEXT")
 
 
 class Target(NamedTuple):
@@ -24,7 +27,9 @@ class Redirects:
         self._clients[id(client)] = client
         if self._target is None:
             return
-        if not self.trusts_environment or tuple(client._sender.core.endpoints) == self._target.endpoints:
+        # A test that only clears the variables has not chosen the default address, which is the developer's cluster.
+        is_chosen = self.trusts_environment and any(map(os.environ.get, CLUSTER_VARIABLES))
+        if not is_chosen or tuple(client._sender.core.endpoints) == self._target.endpoints:
             client._sender = client._sender.redirected(self._target)
 
     def point_at(self, target: Target | None) -> None:
