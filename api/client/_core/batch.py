@@ -56,6 +56,10 @@ class BatchCall(Call[list[OperationResult]]):
         return self._request.ByteSize()
 
     @property
+    def list_items(self) -> int:
+        return sum(map(list_items_in, self._requests))
+
+    @property
     def encoded(self) -> Sequence[kv_pb2.Operation]:
         return self._request.operations
 
@@ -218,6 +222,15 @@ class BatchCall(Call[list[OperationResult]]):
                 group.record_deadline()
             results.update(group.results)
         return Finish([results[position] for position in range(len(self._operations))])
+
+
+def list_items_in(request: object) -> int:
+    """The index entries or edits of an operation, each of which counts towards a node's limit of protobuf fields."""
+    if isinstance(request, kv_pb2.SetRequest):
+        return len(request.indexes)
+    if isinstance(request, kv_pb2.PatchRequest):
+        return len(request.add) + len(request.edits.fields) + len(request.edits.forms)
+    return 0
 
 
 def wrong_number_of_results() -> RingholdError:

@@ -11,14 +11,20 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Get
+from .batch import list_items_in
 from .retry_groups import OperationResult
 from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
-from .split_batch import NODE_LIMITS, SplitBatch
+from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 
 FRAMING_BYTES_MAX = 20
 """What a request adds to each operation: a tag, a length and an anchor."""
 
 CHUNK_BYTES_MAX = NODE_LIMITS.batch_bytes_max - NODE_LIMITS.request_id_bytes_max - FRAMING_BYTES_MAX
+
+NOT_REPEATABLE = (
+    "this batch needs several requests, but an anchor or the ID of an InDoubt belongs to only one: "
+    "resolve each InDoubt, or repeat the batch with the request_id that you first gave it and no anchors"
+)
 
 
 class LongBatch:
@@ -33,9 +39,11 @@ class LongBatch:
         whole = self._whole
         encoded = whole.encoded()
         spans = list(chunk_spans(encoded))
-        if len(spans) == 1 or self._repeats_one_request():
+        if len(spans) == 1:
             yield whole
             return
+        if self._repeats_one_request():  # a node might accept it whole, as the chunks stay below its limits
+            raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
         for number, span in enumerate(spans):
             if len(self.results) < len(encoded):
                 yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
@@ -63,14 +71,20 @@ class LongBatch:
 
 
 def chunk_spans(encoded: Sequence[kv_pb2.Operation]) -> Iterator[slice]:
-    start = chunk_bytes = 0
+    start = chunk_bytes = chunk_items = 0
     for position, operation in enumerate(encoded):
         size = operation.ByteSize() + FRAMING_BYTES_MAX
-        is_full = position - start == NODE_LIMITS.batch_operations_max or chunk_bytes + size > CHUNK_BYTES_MAX
+        items = list_items_in(operation.set) + list_items_in(operation.patch)
+        is_full = (
+            position - start == NODE_LIMITS.batch_operations_max
+            or chunk_bytes + size > CHUNK_BYTES_MAX
+            or chunk_items + items > BATCH_LIST_ITEMS_MAX
+        )
         if is_full and position > start:
             yield slice(start, position)
-            start, chunk_bytes = position, 0
+            start, chunk_bytes, chunk_items = position, 0, 0
         chunk_bytes += size
+        chunk_items += items
     yield slice(start, len(encoded))
 
 

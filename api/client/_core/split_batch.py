@@ -21,6 +21,9 @@ SPLIT_OPERATIONS_MIN = 20
 NODE_LIMITS = Limits()
 """A larger batch has one call, so that whether a node refuses it does not depend on the number of leaders."""
 
+BATCH_LIST_ITEMS_MAX = 48_000
+"""A node accepts 64,000 protobuf fields, and an operation has fewer than 16 outside its lists."""
+
 
 class SplitBatch:
     """`calls` must run side by side. `results` combines their outcomes. See BatchCall for `encoded`."""
@@ -56,7 +59,11 @@ class SplitBatch:
     @property
     def surely_fits(self) -> bool:
         """Whether it is within the limits of a request, with ample room for anchors."""
-        return self._count <= NODE_LIMITS.batch_operations_max and self._size_bytes <= NODE_LIMITS.batch_bytes_max // 2
+        if self._count > NODE_LIMITS.batch_operations_max or self._size_bytes > NODE_LIMITS.batch_bytes_max // 2:
+            return False
+        if self._size_bytes <= 2 * BATCH_LIST_ITEMS_MAX:  # an item takes at least two bytes
+            return True
+        return sum(call.list_items for call in self.calls) <= BATCH_LIST_ITEMS_MAX
 
     def encoded(self) -> list[kv_pb2.Operation]:
         """The messages of the operations, in their order."""

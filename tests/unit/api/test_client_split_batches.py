@@ -10,9 +10,11 @@ from ringhold.api.client._core.calls import Finish, ResponseReceived, SendReques
 from ringhold.api.client._core.long_batch import LongBatch
 from ringhold.api.client._core.retry_groups import OperationResult
 from ringhold.api.client._core.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
-from ringhold.api.client.operations import Delete, Get, Operation, Set
-from ringhold.api.errors import RingholdError, Unavailable
+from ringhold.api.client.operations import Delete, Get, Operation, Patch, Set
+from ringhold.api.errors import Reason, RingholdError, Unavailable
 from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server.admission.field_count import check_field_count
 from ringhold.ring.hashing import partition_of
 
 KEYS = [b"k%d" % number for number in range(SPLIT_OPERATIONS_MIN)]
@@ -128,6 +130,17 @@ def test_only_the_first_chunk_raises_its_error() -> None:
     assert batch.results == [1, 2, refusal]
 
 
-def test_a_batch_with_the_anchor_of_one_request_is_not_cut() -> None:
+def test_a_batch_with_the_anchor_of_one_request_is_refused() -> None:
     """Under that anchor, the other chunks would be applied again."""
-    assert len(list(long_batch([Set("k", bytes(2**20), anchor=5)] * 3, b"id").chunks())) == 1
+    with pytest.raises(ValueError, match="needs several requests"):
+        next(long_batch([Set("k", bytes(2**20), anchor=5)] * 3, b"id").chunks())
+
+
+@pytest.mark.long
+def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> None:
+    whole = new_core().batch([Patch("k", add={f"f{number}": 1 for number in range(64)})] * 1_000, None, None)
+    assert not whole.surely_fits
+    first, second = LongBatch(whole, None).chunks()
+    assert len(first.operations) + len(second.operations) == 1_000
+    request = kv_pb2.BatchRequest(operations=first.encoded())
+    check_field_count(request.SerializeToString(), request.DESCRIPTOR, Reason.BATCH_TOO_LARGE, Limits())
