@@ -134,8 +134,8 @@ class RunningNode:
         self._is_left_behind = False
         """Whether the cluster has a newer topology, which this node can't adopt because its disk is stalled."""
         self.is_draining = False
-        self._planned_copies = 0
         """Whether this node refuses new requests because it is stopping."""
+        self._planned_copies = 0
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
         self.topology_store = store = TopologyStore(
             node_id=settings.node.id,

@@ -312,7 +312,7 @@ def test_reasons_are_members_of_the_enum() -> None:
         "api/cli/views/moves.py",
         "api/client/_core/declared_indexes.py",
         "node/admin/cluster_health.py",
-        "node/cli/doctor/cluster.py",
+        "node/admin/health_advice.py",
     }
     written = [
         f"{name_of(path)}:{node.lineno}: {node.value}"

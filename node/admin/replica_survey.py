@@ -29,7 +29,7 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
     """A node that is starting or cut off reaches no other replica, and counts the partitions accordingly."""
     survey = ReplicaSurvey()
     peers = {node.id for node in topology.nodes if node.id != node_id and replication.liveness.is_peer_alive(node.id)}
-    peers -= set(filter(replication.liveness.was_peer_stalled, peers))
+    peers = {peer for peer in peers if not replication.liveness.was_peer_stalled(peer)}
     is_moving = not topology.is_settled
     slice_ = Slice()
     for group in topology.groups:

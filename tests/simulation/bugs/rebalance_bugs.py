@@ -180,7 +180,7 @@ def rebalancers_of_any_epoch() -> Iterator[None]:
                 return False
             collected = await self._placement_collector.collect(topology)
             for step in steps.next_steps(topology, collected.unsettled, self._is_alive):
-                await self._execute(step, topology.epoch)
+                await self._execute(step, topology)
             return bool(await original(self))
 
         return round_of_anybody
