@@ -18,7 +18,7 @@ TEXT_BYTES = 100_000
 
 
 def cases() -> dict[str, tuple[str, str]]:
-    """A pattern and a text for each name. Each text has the pattern's literals, so that all of it is searched."""
+    """A pattern and a text for each name. Each text has the pattern's literals, unless its name says otherwise."""
     dice = random.Random(0)
     words = ["".join(dice.choices(string.ascii_lowercase[:13], k=dice.randint(2, 9))) for _ in range(2_000)]
     prose = ("ing @ . http :// milk " + " ".join(dice.choices(words, k=TEXT_BYTES)))[:TEXT_BYTES]
@@ -27,6 +27,8 @@ def cases() -> dict[str, tuple[str, str]]:
     chinese = "ing" + "".join(dice.choices(han, k=TEXT_BYTES // 3))
     return {
         "absent literal": ("tea.*sugar", prose),
+        "word at the end": (r"(?i)\bsugar\b", prose + " Sugar"),
+        "three words": ("tea|coffee|juice", prose),
         "letters": (r"\pL+ing", prose),
         "letters, Chinese": (r"\pL+ing", chinese),
         "e-mail": (r"(?#python)[\w.+-]{1,64}@[\w-]+\.\w{2,}", prose),
@@ -34,7 +36,9 @@ def cases() -> dict[str, tuple[str, str]]:
         "nearby words": ("a.{0,200}milk!?z", prose),
         "300 words": (rf"(?i)\b({'|'.join(each + 'z' for each in words[:300])})\b", prose),
         "hostile: states": ("a[ab]{1000}c", coins),
-        "hostile: links": ("a(.|..){1000}(a?b?){1000}c", coins),
+        "hostile: groups": ("a(a|b){500}c", coins),
+        "hostile: unlimited": ("a.{40}(a?b?){240}c", coins),
+        "hostile: links": ("a.{1000}(a?b?){1000}c", coins),
         "hostile: assertions": (r"(\B|a){1000}(\B|b){1000}c", coins),
         "hostile: classes": ("(?i)" + "".join(han), chinese),
         "hostile: escapes": (r"\W" * 2_000, prose),
@@ -53,7 +57,7 @@ def step_seconds(pattern: str, text: str) -> tuple[list[float], str]:
     try:
         for step in wanted.test({"a": text}):
             work += step
-            if work >= WORK_PER_STEP:  # where a node reads its clock
+            if work >= WORK_PER_STEP or not step:  # where a node reads its clock
                 times.append(process_time())
                 work = 0
     except InvalidRequest:

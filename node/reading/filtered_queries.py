@@ -10,7 +10,7 @@ from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
 from ...api._internal.filters.patterns import PatternTooCostly, too_costly
-from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
+from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..statemachine.encoding import value_in_row
@@ -150,8 +150,8 @@ class Examination:
                     try:
                         while True:
                             work += (step := next(steps))
-                            if work >= self._yield_at or step is NEEDS_MEMORY:
-                                yield NEEDS_MEMORY if step is NEEDS_MEMORY else self._take_work(work)
+                            if work >= self._yield_at or not step:  # NEEDS_MEMORY, or work that only the clock limits
+                                yield self._take_work(work) if step else step
                     except StopIteration as end:
                         is_match = end.value
                     except PatternTooCostly:  # the keys that the user may not read were skipped before

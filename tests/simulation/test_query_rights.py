@@ -8,7 +8,7 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.filters import patterns
+from ringhold.api._internal.filters import pattern_automaton, patterns
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
@@ -181,6 +181,7 @@ async def test_an_empty_range_has_no_matches_for_a_restricted_user():
 @virtual_time
 async def test_a_costly_pattern_names_its_record_but_never_a_hidden_one(monkeypatch):
     monkeypatch.setattr(patterns, "RECORD_WORK_MAX", 0)
+    monkeypatch.setattr(pattern_automaton, "UNLIMITED_SEARCH_MAX", 0)
     wanted = {"tag": "x", "text": {"$regex": "costly.*"}}
     async with cluster(3) as made:
         node = made.node(0)

@@ -4,23 +4,38 @@ Each character test and assertion of the pattern is a position of a Glushkov aut
 bits of an integer. The sets that a search reaches are cached as DFA states, so most characters cost one lookup.
 """
 
+from bisect import insort
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import product
 from typing import Any, NamedTuple, TypeAlias
 
 from ...limits import MIB
 from ..slicing import WORK_PER_STEP, Sliced
-from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterSet, kind_of
+from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterSet, case_variants, kind_of
+from .pattern_starts import SCANNED_PER_WORK, Shape, StartFinder, folded, shape_of
 from .pattern_syntax import Instruction, Operation, Program
 
 CACHE_BYTES_MAX = 2 * MIB
 """The approximate size of one DFA, at which it is discarded. A lower value slows down long lists of words."""
 _STATE_BYTES = 320
-_TRANSITION_BYTES = 64
+_SYMBOL_BYTES = 128
+_TRANSITION_BYTES = 96
+
+UNLIMITED_SEARCH_MAX = 2 * MIB
+_WIDTHS_PER_PIECE = 8
+"""A search has no work limit up to this product of the automaton's size and the text's length, which counts as at most
+so many longest matches. Version 0.4.0 accepted searches by this rule, with larger sizes, so it must not get stricter.
+"""
+
+_SHIFT_MAX = 16
+"""Limits the distance and the number of the edges into which a link is split."""
 
 CHARACTER_WORK = 2
 _CHUNK_CHARACTERS = WORK_PER_STEP // CHARACTER_WORK
-_INSTRUCTION_WORK = 192
+_SKIP_CHARACTERS_MIN = 32
+"""The automaton reads so many characters in about the time that an attempt to skip takes."""
+_INSTRUCTION_WORK = 384
 _TRANSITION_WORK = 256
 _SET_WORK = 256
 _SET_ITEM_WORK = 48
@@ -35,8 +50,12 @@ _FOUND: _State = {}
 _NOT_FOUND: _State = {}
 
 
-class UncachedWork(int):
-    """Work that extends an automaton. Unlike the rest, it grows with the pattern's complexity, so it has a limit."""
+class SharedWork(int):
+    """Work that extends a shared automaton. It depends on earlier searches, so nothing may count it."""
+
+
+class LimitedWork(int):
+    """Work that extends the private automaton of a search that may be too costly."""
 
 
 class _Fragment(NamedTuple):
@@ -50,18 +69,24 @@ class _Fragment(NamedTuple):
 class _Positions:
     """The nondeterministic automaton. It doesn't change once all instructions are added."""
 
-    def __init__(self) -> None:
+    def __init__(self, program: Program) -> None:
+        self.dialect = program.dialect
+        self.skips_empty = program.skips_empty
+        self.is_caseless = program.is_caseless
         self.count = 0
+        self.caseless_literals: dict[str, int] = defaultdict(int)
         self.literals: dict[str, int] = defaultdict(int)
         self.sets: dict[CharacterSet, int] = defaultdict(int)
         self.assertions: dict[Assertion, int] = defaultdict(int)
         self.fragments: list[_Fragment] = []
-        self._adjacent = 0
-        """The positions that lead to the next higher one. One shift follows all of them."""
+        self._shifts: dict[int, int] = defaultdict(int)
+        """The sources of short edges, by their distance. One shift follows an edge in all copies of a repetition."""
         self._links: list[tuple[int, int, int]] = []
         """All other edges, as (offset, sources, targets). The offset keeps the integers short."""
         self._runs: list[tuple[int, int]] = []
         """(offset, positions) for each repetition such as `.{0,40}`."""
+        self._chains: list[tuple[int, int, int, int]] = []
+        """The edges between assertions, as (lowest target, offset, sources, targets), in ascending order."""
 
     def add(self, instruction: Instruction) -> None:
         if isinstance(instruction, Operation):
@@ -75,6 +100,8 @@ class _Positions:
                 self.literals[instruction] |= position
             elif isinstance(instruction, Assertion):
                 self.assertions[instruction] |= position
+            elif instruction.is_caseless and instruction.literal:
+                self.caseless_literals[instruction.literal] |= position
             else:
                 self.sets[instruction] |= position
             fragment = _Fragment(position, position, is_optional=False)
@@ -101,20 +128,36 @@ class _Positions:
         del self.fragments[-length:]
         offset = self.count - length
         positions = (1 << length) - 1
-        self._adjacent |= (positions >> 1) << offset
+        self._shifts[1] |= (positions >> 1) << offset
         self._runs.append((offset, positions))
         return _Fragment(1 << offset, positions << offset, is_optional=True)
 
     def _link(self, sources: int, targets: int) -> None:
-        if targets == sources << 1 and sources.bit_count() == 1:
-            self._adjacent |= sources
-        elif sources and targets:
-            both = sources | targets
-            offset = (both & -both).bit_length() - 1
-            self._links.append((offset, sources >> offset, targets >> offset))
+        if not sources or not targets:
+            return
+        offset = _lowest(sources | targets)
+        link = offset, sources >> offset, targets >> offset
+        is_short = (sources | targets).bit_length() - offset <= _SHIFT_MAX
+        if is_short and sources.bit_count() * targets.bit_count() <= _SHIFT_MAX:
+            for source, target in product(_members(sources), _members(targets)):
+                self._shifts[target - source] |= 1 << source
+        elif self._links[-1:] != [link]:  # nested loops repeat a link
+            self._links.append(link)
+        assertions = sum(self.assertions.values())
+        if sources & assertions and targets & assertions:
+            insort(self._chains, (_lowest(targets), *link))
+
+    def chained(self, passed: int, holding: int) -> int:
+        """Adds the assertions that hold after those passed. A step for each would take quadratic time."""
+        for _, offset, sources, targets in self._chains:
+            if (passed >> offset) & sources:
+                passed |= (targets << offset) & holding
+        return passed
 
     def following(self, matched: int) -> int:
-        reached = (matched & self._adjacent) << 1
+        reached = 0
+        for distance, sources in self._shifts.items():
+            reached |= (matched & sources) << distance if distance > 0 else (matched & sources) >> -distance
         for offset, sources, targets in self._links:
             if (matched >> offset) & sources:
                 reached |= targets << offset
@@ -127,52 +170,100 @@ class _Positions:
             matched ^= (within & (within - 1)) << offset
         return matched
 
+    def size(self) -> int:
+        """The longest loop that one character can cause, apart from the few shifts."""
+        return max(len(self._links), len(self._runs), len(self._chains), len(self.sets))
+
     def step_work(self) -> int:
-        operations = 2 + len(self._links) + 2 * len(self._runs)
+        operations = 1 + len(self._shifts) + len(self._links) + len(self._chains) + 2 * len(self._runs)
         return _TRANSITION_WORK + operations * (_LINK_WORK + self.count // _POSITIONS_PER_WORK)
 
 
 def build_automaton(program: Program) -> Sliced["Automaton"]:
-    positions = _Positions()
+    positions = _Positions(program)
+    shapes: list[Shape] = []
     for instruction in program.instructions:
         positions.add(instruction)
+        shapes.append(shape_of(instruction, shapes))
         hashing_work = _set_work(instruction) // 8 if isinstance(instruction, CharacterSet) else 0
-        yield UncachedWork(_INSTRUCTION_WORK + hashing_work)
-    return Automaton(program, positions)
+        yield SharedWork(_INSTRUCTION_WORK + hashing_work)
+    return Automaton(positions=positions, shape=shapes.pop(), work_type=SharedWork)
 
 
 class Automaton:
     """Paused searches and threads can share one, because a state stays valid after the cache has dropped it."""
 
-    def __init__(self, program: Program, positions: _Positions) -> None:
+    def __init__(self, *, positions: _Positions, shape: Shape, work_type: type[int]) -> None:
         self._states: dict[tuple[int, str], _State] = {}
         self._symbols: dict[str, tuple[int, str]] = {}
         """The positions that accept each symbol, and its kind."""
         self._holding: dict[tuple[str, str], int] = {}
         self._cached_bytes = 0
         self._state_bytes = _STATE_BYTES + positions.count // 8
-        self._dialect = program.dialect
-        self._skips_empty = program.skips_empty
+        self._dialect = positions.dialect
+        self._shape = shape
+        self._work_type = work_type
+        self._size = positions.size()
         self._positions = positions
         (self._whole,) = positions.fragments
         self._is_anchored = not self._whole.first & ~positions.assertions.get(Assertion.TEXT_START, 0)
-        self._step_work = UncachedWork(positions.step_work())
+        self._step_work = work_type(positions.step_work())
+        starts = frozenset() if self._is_anchored or "" in shape.starts else shape.starts
+        self._starts = sorted(map(folded, starts) if positions.is_caseless else starts)
+
+    def for_length(self, length: int) -> "Automaton":
+        """A search that may be refused starts with an empty cache, so that it has the same outcome every time."""
+        if self._size * min(length, _WIDTHS_PER_PIECE * self._shape.width) <= UNLIMITED_SEARCH_MAX:
+            return self
+        return Automaton(positions=self._positions, shape=self._shape, work_type=LimitedWork)
 
     def search(self, text: str) -> Sliced[bool]:
         """Whether a part of the text matches."""
-        if self._skips_empty and not text:
+        if self._positions.skips_empty and not text:
             return False
+        finder = (yield from self._start_finder(text)) if self._starts and len(text) > _SKIP_CHARACTERS_MIN else None
+        length = len(text) - text.endswith("\n")
         state = self._state(0, START)
-        for symbols, work in _chunks(text):
-            yield work
-            for symbol in symbols:
-                try:
-                    state = state[symbol]
-                except KeyError:
-                    if not state:  # _FOUND or _NOT_FOUND
-                        return state is _FOUND
-                    state = yield from self._add_transition(state, symbol)
+        offset = 0
+        count = _SKIP_CHARACTERS_MIN if finder else _CHUNK_CHARACTERS
+        while state and offset < length:
+            if finder and not state[_IDENTITY][0]:  # no match is under way
+                start = yield from finder.next_from(offset)
+                if start == len(text):
+                    return False
+                if start >= offset + _SKIP_CHARACTERS_MIN:
+                    state = self._state(0, self._kind_of(text[start - 1]))
+                    offset = start
+                    count = _SKIP_CHARACTERS_MIN
+            chunk = text[offset : min(offset + count, length)]
+            yield CHARACTER_WORK * len(chunk)
+            state = yield from self._read(state, chunk)
+            offset += count
+            count = min(2 * count, _CHUNK_CHARACTERS)
+        if state:
+            state = yield from self._read(state, (FINAL_NEWLINE, END) if length < len(text) else (END,))
         return state is _FOUND
+
+    def _start_finder(self, text: str) -> Sliced[StartFinder | None]:
+        """None if folding the case would change the offsets."""
+        if not self._positions.is_caseless:
+            return StartFinder(text, self._starts)
+        pieces = []
+        for offset in range(0, len(text), WORK_PER_STEP):
+            pieces.append(folded(text[offset : offset + WORK_PER_STEP]))
+            yield len(pieces[-1]) // (SCANNED_PER_WORK if text.isascii() else 1)
+        searched = "".join(pieces)
+        return StartFinder(searched, self._starts) if len(searched) == len(text) else None
+
+    def _read(self, state: _State, symbols: Iterable[str]) -> Sliced[_State]:
+        for symbol in symbols:
+            try:
+                state = state[symbol]
+            except KeyError:
+                if not state:  # _FOUND or _NOT_FOUND
+                    break
+                state = yield from self._add_transition(state, symbol)
+        return state
 
     def clear(self) -> None:
         """Drops the cache. Its states form cycles, which would otherwise wait for the garbage collector."""
@@ -194,6 +285,7 @@ class Automaton:
         reached = self._whole.first | self._positions.following(matched)
         yield self._step_work
         while passed := reached & holding & ~matched:
+            passed = self._positions.chained(passed, holding)
             matched |= passed
             reached |= self._positions.following(passed)
             yield self._step_work
@@ -221,14 +313,19 @@ class Automaton:
             return 0, END
         character = "\n" if symbol == FINAL_NEWLINE else symbol
         accepting = self._positions.literals.get(character, 0)
+        if caseless := self._positions.caseless_literals:
+            accepting |= sum(caseless.get(each, 0) for each in set(case_variants(character, self._dialect)))
         for members, positions in self._positions.sets.items():
             if members.contains(character, self._dialect):
                 accepting |= positions
-            yield UncachedWork(_set_work(members))
-        kind = kind_of(symbol, self._dialect) if self._positions.assertions else START
+            yield self._work_type(_set_work(members))
+        kind = self._kind_of(symbol)
         self._symbols[symbol] = accepting, kind
-        self._cached_bytes += self._state_bytes
+        self._cached_bytes += _SYMBOL_BYTES + accepting.bit_length() // 8
         return accepting, kind
+
+    def _kind_of(self, symbol: str) -> str:
+        return kind_of(symbol, self._dialect) if self._positions.assertions else START
 
     def _assertions_between(self, before: str, after: str) -> int:
         if (holding := self._holding.get((before, after))) is None:
@@ -242,11 +339,11 @@ def _set_work(members: CharacterSet) -> int:
     return _SET_WORK + _SET_ITEM_WORK * (len(members.ranges) // 4 + len(members.classes))
 
 
-def _chunks(text: str) -> Iterator[tuple[Iterable[str], int]]:
-    """The symbols of a text, with the work of reading them."""
-    has_final_newline = text.endswith("\n")
-    length = len(text) - has_final_newline
-    for start in range(0, length, _CHUNK_CHARACTERS):
-        chunk = text[start : min(start + _CHUNK_CHARACTERS, length)]
-        yield chunk, CHARACTER_WORK * len(chunk)
-    yield (FINAL_NEWLINE, END) if has_final_newline else (END,), CHARACTER_WORK
+def _members(positions: int) -> Iterator[int]:
+    while positions:
+        yield _lowest(positions)
+        positions &= positions - 1
+
+
+def _lowest(positions: int) -> int:
+    return (positions & -positions).bit_length() - 1

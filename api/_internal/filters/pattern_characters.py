@@ -57,6 +57,14 @@ class CharacterSet(NamedTuple):
     is_negated: bool = False
     is_caseless: bool = False
 
+    @property
+    def literal(self) -> str:
+        """The only member apart from its case variants, or empty if there are others."""
+        if self.classes or self.is_negated or len(self.ranges) != 1:
+            return ""
+        low, high = self.ranges[0]
+        return low if low == high else ""
+
     def contains(self, character: str, dialect: Dialect) -> bool:
         variants = case_variants(character, dialect) if self.is_caseless else character
         if any(low <= each <= high for low, high in self.ranges for each in variants):

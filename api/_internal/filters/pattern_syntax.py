@@ -331,13 +331,14 @@ class _Parser:
 
 
 def _longest_run(characters: list[str]) -> str:
-    return max(("".join(run) for _, run in groupby(characters, bool)), key=len, default="")
+    """The last of equally long runs, because the search looks for the first anyway (pattern_starts.py)."""
+    runs = ["".join(run) for is_literal, run in groupby(characters, bool) if is_literal]
+    return max(reversed(runs), key=len, default="")
 
 
 def _caseless_literal(item: Instruction | None) -> str:
-    match item:
-        case CharacterSet([(low, high)], [], is_negated=False, is_caseless=True) if low == high and low.isascii():
-            return low.lower()
+    if isinstance(item, CharacterSet) and item.is_caseless and item.literal.isascii():
+        return item.literal.lower()
     return ""
 
 

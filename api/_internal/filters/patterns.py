@@ -1,6 +1,7 @@
 """The regular expressions of a filter, and their limits.
 
-A result can depend on a node's Unicode version, and a refusal on its cache, so only one node may decide each of them.
+A result can depend on a node's Unicode version, so only one node may decide it. Neither a refusal nor the counted work
+depends on what is cached.
 """
 
 from collections.abc import Callable, Collection
@@ -10,9 +11,10 @@ from typing import Any
 
 from ...errors import InvalidRequest, Reason
 from ...limits import MIB
-from ..slicing import Sliced
-from .pattern_automaton import Automaton, UncachedWork, build_automaton
+from ..slicing import WORK_PER_STEP, Sliced, Surcharge
+from .pattern_automaton import Automaton, LimitedWork, SharedWork, build_automaton
 from .pattern_characters import VARIANTS_OF_ASCII
+from .pattern_starts import SCANNED_PER_WORK
 from .pattern_syntax import BadPattern, check_size, parse_program
 
 PATTERNS_MAX = 16
@@ -20,7 +22,7 @@ CHARACTERS_MAX = 4_096
 """These two are for all patterns of a filter together, which is parsed without a pause."""
 
 RECORD_WORK_MAX = 128 * MIB
-"""The `UncachedWork` of all patterns for one record. It lets a simple pattern miss the cache 400,000 times."""
+"""The `LimitedWork` of all patterns for one record: a few seconds."""
 
 AUTOMATA_CACHED_MAX = 2 * PATTERNS_MAX
 """Filters keep no automata, because a node caches a thousand filters (P12)."""
@@ -28,8 +30,8 @@ AUTOMATA_CACHED_MAX = 2 * PATTERNS_MAX
 _CALL_WORK = 256
 _PARSING_WORK = 256
 """For each character of a pattern."""
-_SCANNED_PER_WORK = 8
-"""The characters that a substring search passes."""
+_CLOCK_CHECK = Surcharge(0)
+"""Replaces `SharedWork`, so that only elapsed time ends its slices."""
 
 _ADVICE = (
     "replace large counts such as {500} by * or +, split the pattern across several queries, "
@@ -61,15 +63,15 @@ class Pattern:
 
     def search(self, text: str) -> Sliced[bool]:
         """Whether a part of the text matches."""
-        yield _CALL_WORK + len(text) // _SCANNED_PER_WORK
+        yield _CALL_WORK + len(text) // SCANNED_PER_WORK
         if self._lacks_literals(text):
             return False
         slot = _cache_slot(self.text, self.options)
         if slot.automaton is None:
             program = parse_program(self.text, self.options)
-            yield UncachedWork(_PARSING_WORK * len(self.text))
+            yield SharedWork(_PARSING_WORK * len(self.text))
             slot.automaton = yield from build_automaton(program)
-        return (yield from slot.automaton.search(text))
+        return (yield from slot.automaton.for_length(len(text)).search(text))
 
     def _lacks_literals(self, text: str) -> bool:
         """Rejects most texts with a substring search, which is far quicker than the automaton."""
@@ -108,13 +110,18 @@ def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> 
 def within_work_limit(test: Callable[[Any], Sliced[bool]], document: Any) -> Sliced[bool]:
     """Tests one record. Raises PatternTooCostly."""
     steps = test(document)
-    uncached_work = 0
-    while uncached_work <= RECORD_WORK_MAX:
+    limited_work = 0
+    shared_work = 0
+    while limited_work <= RECORD_WORK_MAX:
         try:
             work = next(steps)
         except StopIteration as end:
             return bool(end.value)
-        if type(work) is UncachedWork:
-            uncached_work += work
-        yield work
+        if type(work) is LimitedWork:
+            limited_work += work
+        if type(work) is not SharedWork:
+            yield work
+        elif (shared_work := shared_work + work) >= WORK_PER_STEP:
+            shared_work = 0
+            yield _CLOCK_CHECK
     raise too_costly()

@@ -14,6 +14,7 @@ from ringhold.api._internal.filters import pattern_automaton, patterns
 from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.filters.pattern_characters import Dialect, case_variants, shorthand_test
+from ringhold.api._internal.filters.pattern_starts import folded
 from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
 from ringhold.api.client._models.model_selections import ModelFilter
 
@@ -136,9 +137,11 @@ def random_pattern(dice, depth=2):
 def test_a_compiled_pattern_selects_what_re_finds(count, monkeypatch):
     monkeypatch.setattr(pattern_automaton, "CACHE_BYTES_MAX", 6_000)
     monkeypatch.setattr(pattern_automaton, "_CHUNK_CHARACTERS", 3)
+    monkeypatch.setattr(pattern_automaton, "_SKIP_CHARACTERS_MIN", 1)
     dice = random.Random(count)
     results = []
     for _ in range(count):
+        monkeypatch.setattr(pattern_automaton, "_SHIFT_MAX", dice.choice([2, 16]))
         flags = dice.sample([re.ASCII, re.IGNORECASE, re.MULTILINE, re.DOTALL, re.VERBOSE], dice.randrange(3))
         pattern = re.compile(dice.choice(["{}", "{}", "^{}$"]).format(random_pattern(dice)), sum(flags))
         wanted = parse_filter(filter_text({"a": pattern}))
@@ -160,6 +163,7 @@ def test_every_character_has_the_classes_and_cases_of_re():
             )
         for each in cased:
             assert set(case_variants(each, dialect)) == set(re.findall(each, cased, flag | re.IGNORECASE))
+            assert set(map(folded, case_variants(each, dialect))) == {folded(each)}
 
 
 @dataclass
@@ -197,17 +201,63 @@ def test_an_ordinary_pattern_searches_100_kb_in_short_steps(pattern, ending):
     text = "ing! @ http " + "Zoë has tea at home. " * 5_000
     wanted = parse_filter(filter_text({"a": {"$regex": pattern}}))
     steps = list(wanted.test({"a": text}))
-    assert max(steps) < WORK_PER_SLICE < sum(steps) < 10 * len(text)
+    assert max(steps) < WORK_PER_SLICE
+    assert sum(steps) < 10 * len(text)
     assert [finished(wanted.test({"a": each})) for each in (text, text + ending)] == [False, True]
 
 
 def test_the_strings_of_a_record_share_one_work_limit(monkeypatch):
     monkeypatch.setattr(patterns, "RECORD_WORK_MAX", 100_000)
+    monkeypatch.setattr(pattern_automaton, "UNLIMITED_SEARCH_MAX", 0)
     texts = [f"c{random.Random(seed).getrandbits(60):b}" for seed in range(20)]
     assert not holds({"$regex": "1[01]{30}c"}, texts[0])
-    with pytest.raises(InvalidRequest, match="replace large counts"):
-        holds({"$regex": "1[01]{30}c"}, texts)
+    for _ in range(5):  # no attempt leaves a cache that helps the next
+        with pytest.raises(InvalidRequest, match="replace large counts"):
+            holds({"$regex": "1[01]{30}c"}, texts)
     assert not holds({"$regex": "1[01]+c"}, texts)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "length"), [("a[ab]{40}c", 1_000_000), ("a(a?b?){50}c", 1_000_000), ("a+(a?b?){50}c", 5_000)]
+)
+def test_a_search_that_version_0_4_accepted_has_no_work_limit(pattern, length, monkeypatch):
+    monkeypatch.setattr(patterns, "RECORD_WORK_MAX", 0)
+    assert holds({"$regex": pattern}, "c".rjust(42, "a").rjust(length))
+
+
+def test_the_counted_work_does_not_depend_on_the_cache():
+    """It decides where pages and the simulator's slices end, and whether a sort is refused."""
+    wanted = parse_filter(filter_text({"a": {"$regex": "1[01]{20}cold"}}))
+    document = {"a": f"cold{random.Random(0).getrandbits(200):b}"}
+    patterns._cache_slot.cache_clear()
+    cold = list(wanted.test(document))
+    assert 0 in cold, "a node must get the chance to read its clock"
+    assert list(filter(None, cold)) == list(wanted.test(document))
+
+
+@pytest.mark.parametrize("pattern", ["(?i)MILK!", "juice|milk!", r"\bmilk\b", "milk!.*tea"])
+def test_a_search_skips_to_where_a_match_can_start(pattern):
+    document = {"a": ("buttermilk" + " and so on" * 100) * 10 + " milk! tea"}
+    wanted = parse_filter(filter_text({"a": {"$regex": pattern}}))
+    assert finished(wanted.test(document))
+    assert sum(wanted.test(document)) < len(document["a"])
+
+
+@pytest.mark.parametrize("filler", ["ß", "\ufb03", "\u0130"])
+def test_a_letter_that_folds_to_several_hides_no_later_match(filler):
+    assert holds({"$regex": "(?i)öl"}, filler * 50 + "ÖL" + " " * 200)
+
+
+def test_a_repeated_group_costs_little_for_each_character():
+    pattern = patterns.parse_pattern("a(a|b){200}c", "")
+    assert not finished(pattern.search("c"))
+    assert max(pattern.search("abc")) < 500
+
+
+def test_a_chain_of_assertions_takes_one_step():
+    pattern = patterns.parse_pattern(r"(\B|a){100}c", "")
+    assert not finished(pattern.search("c"))
+    assert len(list(pattern.search("bc"))) < 20
 
 
 def test_a_paused_search_survives_the_loss_of_the_cache(monkeypatch):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ringhold.api._internal.aggregates import aggregations, merging, values
 from ringhold.api._internal.documents import edits, json_texts, lists, merge_patch
-from ringhold.api._internal.filters import parsing, patterns
+from ringhold.api._internal.filters import parsing, pattern_syntax, patterns
 from ringhold.api._internal.indexes import conversions, field_values, index_definitions, index_derivation, index_fields
 from ringhold.api._internal.values import paths
 from ringhold.api._internal.wire import commands, read_tokens
@@ -50,7 +50,8 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Entries of one request": [ADDED_BYTES_MAX],
     "New unique values": [commands.NEW_UNIQUE_VALUES_MAX],
     "Filter size": [parsing.FILTER_BYTES_MAX, parsing.CONDITIONS_MAX, parsing.OPERANDS_MAX],
-    "Regular expressions": [patterns.PATTERNS_MAX, patterns.CHARACTERS_MAX, patterns.INSTRUCTIONS_MAX],
+    "Regular expressions": [patterns.PATTERNS_MAX, patterns.CHARACTERS_MAX, pattern_syntax.INSTRUCTIONS_MAX],
+    "One regular expression": [pattern_syntax.REPEATS_MAX, pattern_syntax.PROPERTIES_MAX],
     "`$caseless`": [conversions.CASELESS_CHARACTERS_MAX],
     "Named time zones": [parsing.NAMED_ZONES_MAX],
     "Field path": [paths.PATH_BYTES_MAX, paths.PATH_NAMES_MAX],
