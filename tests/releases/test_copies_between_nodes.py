@@ -10,7 +10,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import FORMAT_4
+from support.releases import FORMAT_4, FORMAT_5
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -72,11 +72,19 @@ def check_copy(source, target, records):
     assert target.output.count("snapshot_started") == 1, target.output
 
 
-@pytest.mark.parametrize("releases", [(FORMAT_4, None), (None, FORMAT_4)], ids=["from", "to"])
+@pytest.mark.parametrize(
+    "releases",
+    [
+        pytest.param((FORMAT_4, None), id="from"),
+        pytest.param((None, FORMAT_4), id="to"),
+        pytest.param((FORMAT_5, None), id="from-format-5", marks=pytest.mark.exhaustive),
+        pytest.param((None, FORMAT_5), id="to-format-5", marks=pytest.mark.exhaustive),
+    ],
+)
 def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
     """While a client writes."""
     source, target = source_and_target(tmp_path)
-    found_with(FORMAT_4, source)
+    found_with(releases[0] or releases[1], source)
     source.release, target.release = releases
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=4) as records:
