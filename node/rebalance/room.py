@@ -66,7 +66,7 @@ class CopyRoom:
         if room is None:
             return 0
         host = host_in(self._topology, node)
-        room_bytes = min([room.room_bytes, *self._receivers_room.get(host, ())])
+        room_bytes: int = min([room.room_bytes, *self._receivers_room.get(host, [])])
         return max(0, self._claimed[host] + self._space.needed_bytes(group, node) - room_bytes)
 
     def is_measured(self, group: int) -> bool:
