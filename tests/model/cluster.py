@@ -23,7 +23,8 @@ from simulation.world.trace import Trace
 from simulation.world.wiring import Wiring
 from support.call_server import dispatcher_of
 
-import ringhold.api.client._async.transactions  # noqa: F401 - `replaced` reaches only modules that are imported
+import ringhold.api.client._async.transactions
+import ringhold.api.client._core.long_batch  # noqa: F401 - `replaced` reaches only modules that are imported
 from ringhold import AsyncClient, ClientConfig
 from ringhold.api.client._async import connections
 from ringhold.api.limits import Limits

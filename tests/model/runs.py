@@ -79,6 +79,8 @@ def draw_steps(world: World) -> list[Step]:
         else:
             others = dice.randint(1, 3) if dice.chance(overlap_chance) else 0
             steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))
+    if "NODE_LIMITS" in world.constants:  # several calls between the chunks of a batch have too many orders to try
+        steps = [step[:2] if any(isinstance(start.call, Batch) for start in step) else step for step in steps]
     if (shard_dice := Dice(f"rooms {world.seed}")).chance(TALLIED_CHANCE):
         steps = list(with_tallies(steps, replace(palette, dice=shard_dice), call_s))
     first_dice = Dice(f"first patches {world.seed}")

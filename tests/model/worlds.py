@@ -11,6 +11,8 @@ from typing import Any, TypeVar
 
 from simulation.checkers.index_model import Definition
 
+from ringhold.api.limits import Limits
+
 from .reference import encoded
 
 Item = TypeVar("Item")
@@ -68,7 +70,7 @@ class World:
     has_slow_disks: bool
     limits: dict[str, int]
     """Fields of `Limits`."""
-    constants: dict[str, int]
+    constants: dict[str, Any]
     """Limits of the product that are no settings, by their name in its modules."""
     client: dict[str, Any]
     """Fields of `ClientConfig`."""
@@ -113,6 +115,9 @@ def draw_world(seed: int) -> World:
         client |= {"attempt_timeout_s": 0.04, "bulk_attempt_timeout_s": 0.04}
     if Dice(f"indexes {seed}").chance(0.2):
         constants["DEFINITIONS_PER_KEY_MAX"] = 2
+    # On slow disks a write may stay in doubt, and the model does not know that the later chunks then fail.
+    if not has_slow_disks and "batch_operations_max" not in limits and Dice(f"chunks {seed}").chance(0.5):
+        constants["NODE_LIMITS"] = Limits(batch_operations_max=4)  # the client cuts longer batches
     return World(seed, dice.choice((1, 1, 1, 3)), has_slow_disks, limits, constants, client)
 
 
