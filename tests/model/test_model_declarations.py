@@ -13,6 +13,7 @@ from typing_extensions import TypeAliasType
 
 from ringhold import Index
 from ringhold.api.client._models.model_declarations import indexes_of_model
+from ringhold.api.client._models.models import model_fields
 
 T = TypeVar("T")
 Maybe = TypeAliasType("Maybe", T | None, type_params=(T,))
@@ -49,7 +50,9 @@ async def test_an_index_that_0_4_declared_for_a_final_field_warns_until_it_is_re
         await invoices.set("1", invoices.model(Decimal("19.90")))
         with pytest.warns(UserWarning, match="without the conversion.*rebuild_indexes"):
             await invoices.ensure_indexes(check_records=False)
+        assert await invoices.find("by_total", "19.90").exists()
         await invoices.rebuild_indexes()
+        assert await invoices.find("by_total", "19.9").exists()
         await invoices.ensure_indexes()
         assert await invoices.query({"total": {"$gt": 5}}).count() == 1
         assert await invoices.count_matches("by_total", Decimal("19.9")) == 1
@@ -80,3 +83,16 @@ def test_a_unique_field_warns_unless_an_index_enforces_it(model):
         with pytest.warns(UserWarning, match="ignores .* the unique constraint on 'email'"):
             indexes_of_model(each, b"", "")
     assert indexes_of_model(Enforced, b"", "")["by_email"].definition.unique
+
+
+def test_a_collection_can_be_created_before_a_class_that_its_model_refers_to(monkeypatch):
+    """The search for constraints must not leave the model's fields without their types."""
+
+    @dataclass
+    class Early:
+        total: Decimal
+        later: "Later"  # noqa: F821
+
+    indexes_of_model(Early, b"early/", "")
+    monkeypatch.setitem(globals(), "Later", int)
+    assert model_fields(Early)["total"].annotation is Decimal

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from .model_indexes import CASELESS, Index
 from .model_paths import declaration_of
-from .models import MODELS_CACHED_MAX, ModelField, annotation_parts, model_fields
+from .models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields
 
 UNIQUE = "unique constraint"
 INDEX = "index"
@@ -63,7 +63,7 @@ def ignored_constraints(model: Any) -> tuple[Constraint, ...]:
     """The constraints for which `__indexes__` has no equivalent."""
     found = {*_of_table(model), *_of_settings(model)}
     if not hasattr(model, "__table__"):  # a table also has the constraints of its columns
-        found.update(each for field in model_fields(model).values() for each in _of_field(field))
+        found.update(each for field in current_fields(model).values() for each in _of_field(field))
     found -= {Constraint(INDEX, each.fields) for each in found if each.kind == UNIQUE}
     indexes = getattr(model, "__indexes__", ())
     return tuple(sorted(each for each in found if not any(map(each.is_met_by, indexes))))

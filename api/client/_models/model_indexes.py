@@ -218,6 +218,8 @@ class ModelIndexField:
     def _index_value(self, value: Any) -> Any:
         if value is None:
             return None
+        if isinstance(value, str) and self._has_wrapper and self.written.is_typed and not self.written.zone:
+            return value  # the nodes convert it, unless the index is still that of version 0.4.0, which has strings
         if isinstance(value, str) and self.written.conversion and self.written.is_typed:
             try:
                 zone = self.written.zone

@@ -98,6 +98,11 @@ def model_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
 
 @lru_cache(MODELS_CACHED_MAX)
 def cached_fields(model: Any, within: Any) -> Mapping[str, ModelField]:
+    return current_fields(model, within)
+
+
+def current_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
+    """For callers that may run before the model's forward references are defined, and so must not fill the cache."""
     if is_pydantic(model):
         model.model_rebuild()  # resolves forward references, if it has any left
         return {name: pydantic_field(model, name, each) for name, each in model.model_fields.items()}
