@@ -15,6 +15,7 @@ from ...runtime.event_loop import next_slice
 from .call import RestCall, Route
 from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json
 from .parameters import ANCHOR, REQUEST_ID, Parameters
+from .patch_warnings import merge_warnings
 from .problems import malformed, problem_json
 from .records import (
     AnyOperation,
@@ -64,6 +65,8 @@ def result_json(executed: tuple[kv_pb2.Operation, kv_pb2.OperationResult]) -> Re
         answer = ResultJson(key=json_bytes(key), record=keyed_record_json(key, response))
     else:
         answer = mutation_json(key, response)
+    if operation.HasField("patch"):
+        answer.warnings = merge_warnings(operation.patch.merge or operation.patch.edits.merge)
     if response.header.log_time_ms:
         answer.anchor = response.header.log_time_ms
     return answer

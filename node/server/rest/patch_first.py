@@ -4,7 +4,6 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType, field
 
-from ....api._internal.indexes.sort_orders import order_fields
 from ....api.errors import InvalidRequest, Reason
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..methods import QUERIES
@@ -13,6 +12,7 @@ from .batches import json_body
 from .call import RestCall, Route
 from .criteria import ChangesWithCriteria, criteria_of_body
 from .parameters import ANCHOR
+from .patch_warnings import merge_warnings
 from .records import TransactionParameters, edits_of
 
 
@@ -23,7 +23,7 @@ class PatchFirstJson(ChangesWithCriteria, kw_only=True):
 
 
 class PatchedFirstJson(models.AnswerModel, kw_only=True):
-    """The record after the patch, or null if none matches. `warnings` are those of the query."""
+    """The record after the patch, or null if none matches. `warnings` concern the query or the patch."""
 
     record: models.RecordJson | None
     warnings: list[str] | UnsetType = UNSET
@@ -39,15 +39,13 @@ async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFi
     if body.keep_ttl and body.ttl_s is not None:
         raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
     request = PatchFirstRequest(
-        criteria=criteria_of_body(body),
-        order_by=order_fields(body.order_by),
-        edits=edits_of(body),
-        **given.identity_fields(),
+        criteria=criteria_of_body(body), order_by=body.order_by, edits=edits_of(body), **given.identity_fields()
     )
     response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))
     record = models.record_json(response.record) if response.HasField("record") else None
-    return PatchedFirstJson(record=record, warnings=response.warnings[:] or UNSET)
+    warnings = [*response.warnings, *(merge_warnings(request.edits.merge) or ())]
+    return PatchedFirstJson(record=record, warnings=warnings or UNSET)
 
 
 ROUTES: Final = (

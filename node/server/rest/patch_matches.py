@@ -13,6 +13,7 @@ from .batches import json_body
 from .call import RestCall, Route
 from .criteria import ChangesWithCriteria, criteria_of_body
 from .parameters import Parameters
+from .patch_warnings import merge_warnings
 from .records import edits_of
 
 
@@ -37,6 +38,7 @@ class PatchedPageJson(models.AnswerModel, kw_only=True):
     count: int
     refused: list[RefusedJson]
     next_page_token: str | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
@@ -59,6 +61,7 @@ async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
             for each in page.left
         ],
         next_page_token=token_text(page.next_page_token) or UNSET,
+        warnings=merge_warnings(request.edits.merge),
     )
 
 

@@ -23,6 +23,7 @@ from . import models
 from .call import RestCall, Route
 from .etags import TAG, VERSION, has_tag, tag_of, version_in
 from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, REQUEST_ID, TTL, TYPED_INDEX, Parameters, Stale, text
+from .patch_warnings import merge_warnings
 from .problems import malformed
 from .values import (
     Fields,
@@ -253,6 +254,7 @@ class ResultJson(models.AnswerModel, kw_only=True):
     previous: models.RecordJson | UnsetType | None = UNSET
     anchor: int | UnsetType = UNSET
     error: models.ProblemJson | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 def mutation_json(key: bytes, response: Any) -> ResultJson:
@@ -270,6 +272,8 @@ async def mutate(call: RestCall, request: Any) -> ResultJson:
         answer.previous = models.record_json(response.previous) if response.HasField("previous") else None
     if getattr(request, "return_record", False):
         answer.record = models.record_json(response.record)
+    if isinstance(request, kv_pb2.PatchRequest):
+        answer.warnings = merge_warnings(request.merge or request.edits.merge)
     return answer
 
 

@@ -77,3 +77,18 @@ async def test_matches_are_patched_page_by_page() -> None:
         for wrong in ({"page_token": ""}, {"hash_tag": ""}, {"ttl_s": 5}, {"filter": None}, {"allow_scan": False}):
             assert (await ask(**wrong)).status in (400, 422), wrong
         assert (await node.ask("GET /v1/kv/a%2F1")).body == b'{"n":2}'
+
+
+async def test_each_route_warns_of_a_dotted_name() -> None:
+    merge = {"a.b": None}
+    by_filter = {"filter": {}, "allow_scan": True, "merge": merge}
+    async with rest_node() as node:
+        assert "warnings" not in (await node.ask("PATCH /v1/kv/k?upsert=true", {"a": {"b": 1.5, "c.d": 1}})).json
+        batch = await node.ask("POST /v1/batch", {"operations": [{"op": "patch", "key": "k", "merge": merge}]})
+        for answer in (
+            batch.json["results"][0],
+            (await node.ask("PATCH /v1/kv/k", merge)).json,
+            (await node.ask("POST /v1/patch-first", by_filter)).json,
+            (await node.ask("POST /v1/patch-matches", by_filter)).json,
+        ):
+            assert "'a.b' as a literal name" in answer["warnings"][0]
