@@ -29,6 +29,8 @@ def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monk
     mixed = (*query, "--allow-scan", "--order-by", "fee", "--order-by", "-year", "--offset", "3")
     assert [each["key"] for each in lines(*mixed)] == ["song/0"]
     assert "sorted by\tfee, -year\nskipped\t3\n" in run(*mixed, "--explain", "-o", "plain")[1]
+    for order, meant in (("year desc", "mean '-year'?"), ("-year,fee", "fields '-year' and 'fee'?")):
+        assert meant in " ".join(run(*query, "--allow-scan", "--order-by", order)[2].split())
     command = shlex.split(" ".join(error.split()).partition("To create an index: ringhold ")[2])[:9]
     assert run(*command, "--wait")[0] == 0
     try:

@@ -15,12 +15,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from model.cluster import Cluster
+from model.cluster import Cluster, client_of
 from model.worlds import World
 from support.virtual_time import virtual_time
 
 import ringhold
 from ringhold import AsyncClient, AsyncResults, Index, Set
+from ringhold.api.client._core.hints import PREFIXES_MAX
 
 PLAYERS = {
     name: {
@@ -51,6 +52,11 @@ class Player:
     contact: Contact | None = None
 
 
+@dataclass
+class Untyped:
+    contact: dict[str, str]
+
+
 async def keys(results: AsyncResults[Any]) -> list[str]:
     return [each.key.decode() async for each in results]
 
@@ -77,6 +83,7 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
     return {name: getattr(ringhold, name) for name in public} | {
         "Index": Index,
         "Player": Player,
+        "Untyped": Untyped,
         "client": client,
         "datetime": datetime,
         "declaring": declaring,
@@ -143,3 +150,23 @@ async def test_each_slip_has_its_outcome():
                     await reset(owner)
     assert not wrong, "\n".join(wrong)
     assert not cluster.failures
+
+
+@pytest.mark.long
+@virtual_time
+async def test_samples_are_few_and_stay_within_the_shard_and_the_timeout_of_their_call(monkeypatch):
+    """So a prefix for each user costs little, and a partition that is down delays no call to another one."""
+    async with client_of() as client:
+        samples = []
+        query = client._sender.core.query
+
+        def recorded(request, timeout_s, accept):
+            if not request.criteria.filter:
+                samples.append((request.criteria.hash_tag, timeout_s))
+            return query(request, timeout_s, accept)
+
+        monkeypatch.setattr(client._sender.core, "query", recorded)
+        for user in range(2 * PREFIXES_MAX):
+            found = client.query({"team": "red"}, prefix=f"{user}/", hash_tag="a", allow_scan=True, timeout=1)
+            assert not await found.exists()
+        assert samples == [(b"a", 0.25)] * PREFIXES_MAX

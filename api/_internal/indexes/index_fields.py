@@ -193,21 +193,21 @@ def parse_path(path: str) -> tuple[PathStep, ...]:
 
 
 def split_field_list(text: str, count_max: int) -> list[str]:
-    """Splits at the commas that are not escaped, or in a default or a zone. Of too many fields, it returns one extra.
+    """Splits at the commas that are not within a default or a zone. Of too many fields, it returns one too many.
 
     >>> split_field_list('a:default=[1,2], b:default=",",c', 4)
     ['a:default=[1,2]', 'b:default=","', 'c']
     """
     fields = [""]
     while text and len(fields) <= count_max and len(fields[-1]) <= FIELD_BYTES_MAX:
-        part = "\\," if text.startswith("\\,") else text[0]
+        part = text[0]
         if fields[-1].endswith((":default=", ".default=")):
             part, _ = _split_json(text[:FIELD_BYTES_MAX])
         is_in_zone = ":zone=" in fields[-1] and re.match(r",M[0-9]+\.[0-9]\.", text)
         if part == "," and not is_in_zone:
             fields.append("")
         else:
-            fields[-1] += "," if part == "\\," else part
+            fields[-1] += part
         text = text[len(part) : (count_max + 1) * FIELD_BYTES_MAX]
     if "~" in fields[-1]:  # a field with transitions may be longer, so `parse` would not notice that it is cut
         _check_size(fields[-1], 0)

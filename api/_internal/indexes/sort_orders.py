@@ -1,6 +1,7 @@
-"""Reads a sort order as people write it, for the clients, the command line, REST and the console.
+"""Reads a sort order, for the clients, the command line, REST and the console.
 
 The result is the `order_by` of a request: one string per field, with a leading "-" for descending order.
+"Item desc" and "last, first" are valid names, so such a string is one field. The nodes warn if no match has it.
 """
 
 import re
@@ -13,21 +14,20 @@ from .index_fields import split_field_list
 
 SIGNS = {"1": "", "asc": "", "ascending": "", "-1": "-", "desc": "-", "descending": "-"}
 
-_SQL_FIELD = re.compile(r"([^-+ ][^ ]*+) ++(asc|ASC|desc|DESC)")
-"""Narrow on purpose: "Item Desc", "short item desc" and "+item desc" are names."""
+_SQL_DIRECTION = re.compile(r"(.*[^ ]) ++(asc|desc)", re.IGNORECASE)
 
 
 def order_fields(order_by: object) -> list[str]:
-    """Raises TypeError and InvalidRequest. A string in a list is one field, even if it contains a comma.
+    """Raises TypeError and InvalidRequest.
 
-    >>> order_fields("points desc, name"), order_fields([("points", -1), "last, first"])
-    (['-points', 'name'], ['-points', 'last, first'])
+    >>> order_fields([("points", -1), "last, first"])
+    ['-points', 'last, first']
     """
     match order_by:
         case None:
             return []
         case str():
-            return split_order(order_by) if "," in order_by else [order_field(order_by)]
+            return [order_by]
         case Mapping():
             return [order_field(each) for each in order_by.items()]
         case [str(), int()]:
@@ -37,30 +37,33 @@ def order_fields(order_by: object) -> list[str]:
     raise wrong_type("order_by", 'a field like "-created", or a list of them', order_by)
 
 
-def reinterpreted_names(order_by: object) -> list[str]:
-    """The strings in an order that could also be the name of one field, as they were up to version 0.4.0."""
-    if isinstance(order_by, str) and "," in order_by:
-        return [order_by.lstrip("-+")]
-    items = order_by if isinstance(order_by, list | tuple) else [order_by]
-    return [each for each in items if isinstance(each, str) and _SQL_FIELD.fullmatch(each)]
-
-
-def joined_orders(texts: list[str] | None) -> list[str]:
-    """Reads the values of a repeatable option, each of which may have several fields."""
-    return [field for text in texts or () for field in order_fields(text)]
-
-
 def split_order(text: str) -> list[str]:
-    """Reads comma-separated fields, and ignores the spaces around each."""
-    return [order_field(each) for each in split_field_list(text, FIELDS_MAX)]
+    """For a URL or a form, which has no lists: reads comma-separated fields."""
+    return split_field_list(text, FIELDS_MAX)
+
+
+def notation_advice(field: str) -> str | None:
+    """What was probably meant, if a field looks like an order in SQL's notation or like several fields.
+
+    >>> notation_advice("points DESC"), notation_advice("-points, name"), notation_advice("-points")
+    ("did you mean '-points'?", "did you mean the separate fields '-points' and 'name'?", None)
+    """
+    field = field.removeprefix("+").strip()
+    meant = []
+    for part in filter(None, map(str.strip, field.split(","))):
+        found = _SQL_DIRECTION.fullmatch(part)
+        meant.append(SIGNS[found[2].casefold()] + found[1] if found else part)
+    if meant in ([], [field]):
+        return None
+    listed = " and ".join(map(repr, meant))
+    return f"did you mean {listed}?" if len(meant) == 1 else f"did you mean the separate fields {listed}?"
 
 
 def order_field(given: object) -> str:
-    """Reads "-points", SQL's "points desc" or PyMongo's ("points", -1)."""
+    """Reads "-points" or PyMongo's ("points", -1)."""
     match given:
         case str():
-            found = _SQL_FIELD.fullmatch(given)
-            return _signed(found[1], found[2]) if found else given
+            return given
         case [str(name), direction]:
             return _signed(name, direction)
     raise wrong_type("a field", 'a str like "-created", or a pair like ("created", -1)', given)
@@ -71,6 +74,6 @@ def _signed(name: str, direction: object) -> str:
     if sign is None:
         message = f'the direction of {name!r:.100} must be 1, -1, "asc" or "desc", not {direction!r:.100}'
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-    if not sign and (name.startswith(("-", "+")) or _SQL_FIELD.fullmatch(name)):
+    if not sign and name.startswith(("-", "+")):
         return f"+{name}"
     return sign + name

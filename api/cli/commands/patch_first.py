@@ -2,7 +2,6 @@
 
 from typing import Annotated
 
-from ..._internal.indexes.sort_orders import joined_orders
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode
 from ..index_hints import warnings_as_notes
@@ -40,8 +39,7 @@ def patch_first(
     """
     merge = merge_of(fields, edits)
     with options.connect() as client, warnings_as_notes():
-        query = client.query(wanted, order_by=joined_orders(order_by), **selected.arguments())
-        record = query.patch_first(merge, **edits.arguments())
+        record = client.query(wanted, order_by=order_by, **selected.arguments()).patch_first(merge, **edits.arguments())
     if record is None:
         raise CommandFailed("no record matches", ExitCode.NOT_FOUND)
     options.show(record_view(record))

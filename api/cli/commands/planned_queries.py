@@ -3,7 +3,6 @@
 import os
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
-from ..._internal.indexes.sort_orders import joined_orders
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_hints import warnings_as_notes
@@ -72,9 +71,7 @@ def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOp
     from ...client._core.query_pages import criteria_of, query_request
 
     check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
-    request = query_request(
-        criteria_of(wanted, **keys.arguments()), joined_orders(shown.order_by), shown.fields or None
-    )
+    request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
     with options.connect() as client, warnings_as_notes():
         options.show(guarded_view(*records_and_token(sender_of(client), request, shown.limit)))
 
@@ -121,7 +118,7 @@ def query_records(
         results: Query[Record | bytes] = client.query(
             wanted,
             **keys.arguments(),
-            order_by=joined_orders(shown.order_by),
+            order_by=shown.order_by,
             limit=shown.limit,
             offset=shown.offset or 0,
             page_token=shown.page_token,
@@ -129,7 +126,8 @@ def query_records(
             consistency=consistency_of(stale),
         )
         if deleting.delete and (deleting.dry_run or not deleting.yes):
-            results.first()  # it is refused where the delete would be, but a count of all needs no --allow-scan
+            # Unlike a count of all records, this needs --allow-scan wherever the delete does.
+            results._first_as_stored()  # noqa: SLF001
         if deleting.dry_run:
             matches = results.count()
             options.show(number_view(matches, f"would delete {count_text(matches, 'record')}", {"count": matches}))

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
-from .field_warnings import check_filter, check_removals
+from .field_warnings import check_filter, check_patch_by_filter, selection_of
 from .paging import delete_pages
 from .query_warnings import explain_order
 from .sender import AsyncSender, sender_of
@@ -65,7 +65,7 @@ class AsyncStoredActions:
         return bool(self._criteria.filter)
 
     async def delete(self) -> int:
-        await check_filter(self._client, self._criteria.filter, self._criteria.prefix)
+        await check_filter(selection_of(self._client, self._criteria, self._timeout_s))
         return await delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
@@ -83,8 +83,7 @@ class AsyncStoredActions:
         Patch(b"", changes, **edits)._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        await check_filter(self._client, self._criteria.filter, self._criteria.prefix)
-        await check_removals(self._client, self._criteria.prefix, changes)
+        await check_patch_by_filter(selection_of(self._client, self._criteria, timeout), changes)
         await explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
         record, warnings = await self._sender.run(call)
         for message in warnings:

@@ -1,5 +1,6 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
+import warnings
 from collections.abc import Awaitable, Callable
 from typing import Self
 
@@ -30,9 +31,14 @@ class AsyncTransaction:
         self._run = run
         self._parts = TransactRequest()
         self._operations: list[Operation] = []
-        self._check: Callable[[list[Operation]], Awaitable[None]] | None = None
+        self._check: Callable[[list[Operation], Duration | None], Awaitable[None]] | None = None
+        self._was_committed = False
 
-    def _checked_by(self, check: Callable[[list[Operation]], Awaitable[None]]) -> Self:
+    def __del__(self) -> None:
+        if self._operations and not self._was_committed:
+            warnings.warn("a transaction from transact() was never executed: call its commit()", stacklevel=2)
+
+    def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[None]]) -> Self:
         """`check` gets the operations before a commit, and may warn."""
         self._check = check
         return self
@@ -61,6 +67,7 @@ class AsyncTransaction:
 
         Transactions across partitions need feature level 2. See `AsyncClient.set` for InDoubt.
         """
+        self._was_committed = True
         if self._check is not None:
-            await self._check(self._operations)
+            await self._check(self._operations, timeout)
         return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))

@@ -52,7 +52,7 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .field_warnings import check_filter, check_patch_of_value
+from .field_warnings import Selection, check_filter, check_patch_of_value, check_prefix, selection_of
 from .iterators import AsyncMatches, AsyncResults
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import AsyncQuery
@@ -192,7 +192,7 @@ class AsyncView(Generic[Decoded]):
         return patched_value(record.value, Patch(record.key, changes, **edits))
 
     def _in_shard(
-        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, _timeout: object
+        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any
     ) -> "ShardSelection":
         """Returns a query of a transaction in the terms of the nodes."""
         from .._core.query_pages import criteria_of, query_request
@@ -200,7 +200,8 @@ class AsyncView(Generic[Decoded]):
 
         self._check_filter(RangeOptions(filter=filter))
         request = query_request(criteria_of(filter, self.key(prefix), hash_tag), order_by, None)
-        return ShardSelection(request=request, converter=lambda: self.decoded)
+        unchecked = selection_of(self.client, request.criteria, timeout)
+        return ShardSelection(request=request, converter=lambda: self.decoded, unchecked=unchecked)
 
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...
@@ -301,7 +302,10 @@ class AsyncView(Generic[Decoded]):
 
     async def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
         """Deletes `key`. Returns the version of the deletion, or 0 if the key did not exist."""
-        return await self.client.delete(self.key(key), **options)
+        version = await self.client.delete(self.key(key), **options)
+        if version == 0 and self.prefix and self.key(key).startswith(2 * self.prefix):
+            check_prefix(2 * self.prefix)
+        return version
 
     async def increment(self, key: Text, by: int = 1, **options: Unpack[IncrementOptions]) -> int:
         """Adds `by` to the number under `key`, and returns the new number. The codec is not used."""
@@ -449,7 +453,8 @@ class AsyncView(Generic[Decoded]):
         token = options.pop("page_token", None)
         matches = self.client.find(name, value, with_records=True, **options)
         if options.get("filter") and matches._explain_none is not None:
-            matches._after_empty_page(lambda: check_filter(self.client, options["filter"], self.prefix or None))
+            selection = Selection(self.client, options["filter"], self.prefix or None, timeout=options.get("timeout"))
+            matches._after_empty_page(lambda: check_filter(selection))
         return matches._within(self.prefix, token, self._match)
 
     async def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":

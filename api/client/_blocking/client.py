@@ -105,17 +105,17 @@ from ..results import (
 )
 from .admin import Admin
 from .field_warnings import (
+    Selection,
     check_aggregate,
     check_filter,
     check_index_fields,
-    check_order_names,
     check_page,
-    check_patch_of_key,
     check_patches,
     check_prefix,
     check_watch,
     explain_no_records,
     has_negation,
+    selection_of,
 )
 from .iterators import Matches, Results
 from .mapping import RecordMapping
@@ -605,7 +605,7 @@ class Client:
             if_present=if_present,
             if_version=if_version,
         )
-        check_patch_of_key(self, key, merge)
+        check_patches(self, (mutation,), timeout)
         return self._sender.run(self._sender.core.patch(mutation, timeout, return_record))
 
     def touch(
@@ -689,7 +689,7 @@ class Client:
         """
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):
-            check_patches(self, operations)
+            check_patches(self, operations, timeout)
         return self._sender.batch(operations, request_id, timeout)
 
     @overload
@@ -806,9 +806,9 @@ class Client:
         The cluster chooses a declared index. If none is suitable, the iterator raises InvalidRequest (INDEX_NEEDED),
         which tells you what index to create. The result can also count, patch, delete and aggregate the matches.
 
-        * `order_by`: a field such as "name", "-created" for descending order, or a list of fields. "-points,name",
-          "points desc" and `[("points", -1)]` also work. The default order depends on the index. Without an index for
-          the order, the nodes sort up to 20,000 records, and larger sorts fail with INDEX_NEEDED.
+        * `order_by`: a field such as "name", "-created" for descending order, or a list of fields. Pairs like
+          `[("points", -1)]` also work. The default order depends on the index. Without an index for the order, the
+          nodes sort up to 20,000 records, and larger sorts fail with INDEX_NEEDED.
         * `limit`: the maximum number of records to return.
         * `offset`: skips up to 10,000 records. It is not applied again when you continue with a `page_token`.
         * `allow_scan`: reads all records under the prefix if no index supports the filter. With an empty filter, you
@@ -833,12 +833,10 @@ class Client:
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
         if not (page_token or limit == 0 or consistency == "stale"):  # a probe needs all leaders
-            results._explain_none = partial(explain_no_records, self, criteria.filter, criteria.prefix)
+            selection = selection_of(self, criteria, timeout)
+            results._explain_none = partial(explain_no_records, selection)
             if request.fields or has_negation(criteria.filter):
-                results._warn_by(partial(check_page, self, criteria, request.fields))
-        as_given = [order_by] if isinstance(order_by, str) else list(order_by or ())
-        if as_given != list(request.order_by):
-            results._warn_by(partial(check_order_names, order_by))
+                results._warn_by(partial(check_page, selection, request.fields))
         return results
 
     def aggregate(
@@ -875,9 +873,9 @@ class Client:
             if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
                 warn_of_ordered_texts(path, result, sample_values(self, criteria.prefix))
         if aggregate.total.count:
-            check_aggregate(self, named, aggregate, criteria.prefix)
+            check_aggregate(selection_of(self, criteria, timeout), named, aggregate)
         else:
-            explain_no_records(self, criteria.filter, criteria.prefix)
+            explain_no_records(selection_of(self, criteria, timeout))
         return aggregate
 
     @overload
@@ -934,7 +932,10 @@ class Client:
         pages.begin(page_token)
         results: Results[Any] = Results(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            results._explain_none = partial(explain_no_records, self, filter, prefix)
+            selection = Selection(self, filter, prefix, timeout=timeout)
+            results._explain_none = partial(explain_no_records, selection)
+            if has_negation(filter):
+                results._after_each_page(lambda _: check_filter(selection))
         return results
 
     def count(
@@ -955,8 +956,11 @@ class Client:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count for page in all_pages(self._sender, request, timeout)])
+        selection = Selection(self, filter, prefix, timeout=timeout)
         if not count:
-            explain_no_records(self, filter, prefix)
+            explain_no_records(selection)
+        elif has_negation(filter):
+            check_filter(selection)
         return count
 
     def count_matches(
@@ -995,7 +999,8 @@ class Client:
         request.count_by_value = True
         if not (counts := value_counts(counted_entries(self._sender, request, options.get("timeout")))):
             explain_no_matches(self, options.get("where"))
-            explain_index_name(self, name, value)
+            if not options.get("hash_tag"):  # the probe needs all leaders
+                explain_index_name(self, name, value)
         return counts
 
     def explain_query(
@@ -1047,10 +1052,12 @@ class Client:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        check_filter(self, options.get("filter"), request.key_prefix or None)
+        hash_tag, timeout = options.get("hash_tag"), options.get("timeout")
+        check_filter(Selection(self, options.get("filter"), request.key_prefix or None, hash_tag, timeout))
         if not (count := delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))):
             explain_no_matches(self, options.get("where"))
-            explain_index_name(self, name, value)
+            if not options.get("hash_tag"):  # the probe needs all leaders
+                explain_index_name(self, name, value)
         return count
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
@@ -1099,10 +1106,11 @@ class Client:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        check_filter(self, filter, prefix)
+        selection = Selection(self, filter, prefix, timeout=timeout)
+        check_filter(selection)
         count = delete_pages(self._sender, request, timeout_s)
         if not count:
-            explain_no_records(self, filter, prefix)
+            explain_no_records(selection)
         return count
 
     def create_index(
@@ -1154,8 +1162,8 @@ class Client:
             warn_of_ignored_signs(self, index)
             if wait and response.is_new:
                 warn_if_built_empty(index)
-                if len(sent.fields) > 1 and not index.built_empty:
-                    check_index_fields(self, index)
+            if response.is_new:
+                check_index_fields(self, index)
         return index
 
     def rebuild_index(

@@ -1,21 +1,22 @@
 # Written by `make client` from _async/field_warnings.py: change that module instead.
 """Warns of fields in filters, aggregates and patches that do not fit the stored records.
 
-A client examines each field once, with one extra request. No call fails because that request does.
+A client examines each field once, with an extra request that needs no other partitions than the call itself.
+No call fails because that request does.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..._internal.arguments import Text
-from ..._internal.values.paths import escaped_name, names_of
-from ...errors import InvalidRequest, Reason, RingholdError, format_key
+from ..._internal.arguments import Duration, Text, to_bytes
+from ..._internal.values.paths import Path, names_of, path_text
+from ...errors import RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.outside_calls import running
 from ..operations import Filter, Patch
-from .query_warnings import explain_index_name, sample_values
+from .query_warnings import explain_index_name
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -23,7 +24,69 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.results import Aggregate
     from ...proto.ringhold.v1.kv_pb2 import WatchRequest
     from ...proto.ringhold.v1.queries_pb2 import Criteria
+    from .._core.record_samples import RecordSample
     from .client import Client
+
+PATCHED_KEYS_MAX = 10
+"""Of the records that are read to examine the patches of one batch."""
+
+
+class Selection(NamedTuple):
+    """The records that a call selects, and its timeout. Without a prefix, a sample would have unrelated records."""
+
+    client: "Client"
+    filter: Filter | None
+    prefix: Text | None
+    hash_tag: Text | None = None
+    timeout: Duration | None = None
+
+    @property
+    def key_prefix(self) -> bytes:
+        return to_bytes("prefix", self.prefix or b"")
+
+
+def selection_of(client: "Client", criteria: "Criteria", timeout: Duration | None) -> Selection:
+    return Selection(client, criteria.filter, criteria.prefix, criteria.hash_tag or None, timeout)
+
+
+def _probe_timeout_s(client: "Client", call_timeout: Duration | None) -> float:
+    from .._core.hints import PROBE_TIMEOUT_S
+
+    return min(PROBE_TIMEOUT_S, sender_of(client).core.call_timeout_s(call_timeout) / 4)
+
+
+def _sample(selection: Selection, wanted: Filter | None = None) -> list[bytes]:
+    """The values of the first records that match `wanted`. It reads one page, however rare they are."""
+    from .._core.numeric_texts import SAMPLE_RECORDS
+
+    client = selection.client
+    with suppress(RingholdError), running(None):  # no call fails for a warning
+        records = client.query(
+            wanted,
+            prefix=selection.key_prefix,
+            hash_tag=selection.hash_tag,
+            allow_scan=True,
+            limit=SAMPLE_RECORDS,
+            timeout=_probe_timeout_s(client, selection.timeout),
+        )
+        return [each.value for each in records._next_page() or ()]
+    return []
+
+
+def _warn_if_confirmed(
+    selection: Selection, values: list[bytes], paths: list[Path], mistakes: "Callable[[RecordSample], Iterable[str]]"
+) -> None:
+    """A field may be rare, or belong to another kind of record, so it is searched for before a warning."""
+    from .._core.hints import warn_program
+    from .._core.record_samples import RecordSample
+
+    sample = RecordSample(values)
+    if not any(mistakes(sample)):
+        return
+    if absent := [{path_text(each): {"$exists": True}} for each in paths if not sample.has(each)]:
+        sample = RecordSample(values + _sample(selection, {"$or": absent}))
+    for message in mistakes(sample):
+        warn_program(message)
 
 
 def check_prefix(prefix: Text | None) -> None:
@@ -43,83 +106,79 @@ def check_watch(client: "Client", request: "WatchRequest") -> None:
         explain_index_name(client, request.index.name)
 
 
-def explain_no_records(client: "Client", filter: Filter | None, prefix: Text | None) -> None:
+def explain_no_records(selection: Selection) -> None:
     """Looks for a mistake in a selection that has matched nothing."""
-    check_prefix(prefix)
-    check_filter(client, filter, prefix, found_nothing=True)
+    check_prefix(selection.prefix)
+    check_filter(selection, found_nothing=True)
 
 
-def check_filter(client: "Client", filter: Filter | None, prefix: Text | None, *, found_nothing: bool = False) -> None:
+def check_filter(selection: Selection, *, found_nothing: bool = False) -> None:
     """Bulk writes call it first, because `$ne` on a misspelled field selects every record."""
-    if not filter or prefix is None:
+    if not selection.filter or selection.prefix is None:
         return
     from ..._internal.filters.parsing import filter_text, parse_filter
-    from .._core.hints import warn_program
     from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
-    from .._core.record_samples import RecordSample, operands_by_path
+    from .._core.record_samples import operands_by_path
 
-    root = parse_filter(filter_text(filter)).root
-    suspicions = sender_of(client).suspicions
+    root = parse_filter(filter_text(selection.filter)).root
+    suspicions = sender_of(selection.client).suspicions
     operands = operands_by_path(root)
-    paths = [each for each in operands if suspicions.take("field", (prefix, each))]
+    paths = [each for each in operands if suspicions.take_field("field", selection.key_prefix, each)]
     compared = sorted(compared_with_numbers(root)) if found_nothing else []
-    numeric = [each for each in compared if suspicions.take("numeric text", (prefix, each))]
+    numeric = [each for each in compared if suspicions.take_field("numeric text", selection.key_prefix, each)]
     if not paths and not numeric:
         return
-    values = sample_values(client, prefix)
+    values = _sample(selection)
     warn_of_compared_texts(numeric, values)
-    for message in RecordSample(values).filter_mistakes(paths, operands) if paths else ():
-        warn_program(message)
+    if paths:
+        _warn_if_confirmed(selection, values, paths, lambda sample: sample.filter_mistakes(paths, operands))
 
 
-def check_fields(client: "Client", fields: Iterable[str], prefix: bytes) -> None:
-    from .._core.hints import warn_program
-    from .._core.record_samples import RecordSample
-
+def check_fields(selection: Selection, fields: Iterable[str]) -> None:
+    suspicions = sender_of(selection.client).suspicions
     named = [names_of(each) for each in fields]
-    if paths := [each for each in named if sender_of(client).suspicions.take("field", (prefix, each))]:
-        for message in RecordSample(sample_values(client, prefix)).field_mistakes(paths, named):
-            warn_program(message)
+    if paths := [each for each in named if suspicions.take_field("field", selection.key_prefix, each)]:
+        values = _sample(selection)
+        _warn_if_confirmed(selection, values, paths, lambda sample: sample.field_mistakes(paths, named))
 
 
 def check_index_fields(client: "Client", index: DeclaredIndex) -> None:
-    """An index gets entries even if no record has its later fields."""
-    paths = [each.path for each in definition_of(index).fields if not each.has_substitutes]
-    check_fields(client, paths, index.prefix)
+    """For a new index. It gets entries even if no record has its later fields."""
+    from ..._internal.indexes.sort_orders import notation_advice
+    from .._core.hints import warn_program
+
+    selection = Selection(client, None, index.prefix)
+    fields = definition_of(index).fields
+    paths = [each.path for each in fields if not each.has_substitutes]
+    for path in paths:
+        if (advice := notation_advice(path)) and not _sample(selection, {path: {"$exists": True}}):
+            warn_program(f"the index reads one field named {path!r}: {advice}")
+    if len(fields) > 1 and not index.built_empty:
+        check_fields(selection, paths)
 
 
-def check_page(client: "Client", criteria: "Criteria", fields: Sequence[str], page: list[Any]) -> None:
+def check_page(selection: Selection, fields: Sequence[str], page: list[Any]) -> None:
     """A mistake can also give results: records without a selected field, or all records for a negation."""
     if page and any(names_of(each)[-1].encode() + b'"' not in page[0].record.value for each in fields):
-        check_fields(client, fields, criteria.prefix)
-    if has_negation(criteria.filter):
-        check_filter(client, criteria.filter, criteria.prefix)
+        check_fields(selection, fields)
+    if has_negation(selection.filter):
+        check_filter(selection)
 
 
-def has_negation(filter_text: str) -> bool:
+def has_negation(filter: Filter | None) -> bool:
     """Looks for `$ne`, `$nin`, `$not` and `$nor`. A false hit costs only a check."""
-    return '"$n' in filter_text
+    return "$n" in str(filter)
 
 
-def check_order_names(order_by: object, page: list[Any]) -> None:
-    """Warns if "item desc" or "last, first" was read as a sort order, although a result has a field of that name."""
-    from ..._internal.indexes.sort_orders import reinterpreted_names
-    from .._core.hints import warn_program
-    from .._core.record_samples import RecordSample
-
-    for name in reinterpreted_names(order_by):
-        if RecordSample(each.record.value for each in (*page[:1], *page[-1:])).has(names_of(name)):
-            warn_program(f"the query is not sorted by the field {name!r}: for that, pass order_by=[({name!r}, 1)]")
-
-
-def check_aggregate(client: "Client", named: "NamedAggregation", result: "Aggregate", prefix: bytes) -> None:
-    """Examines the fields for which no record had a value."""
+def check_aggregate(selection: Selection, named: "NamedAggregation", result: "Aggregate") -> None:
+    """Examines the fields for which no record had a value, and a filter that may have matched too many."""
+    check_page(selection, (), [])
     aggregation = named.aggregation
     unused = [each.place for each in named.outputs if not result.total.counts.get(each.name)]
     fields = [aggregation.measures[place].field for place in unused if place is not None]
     keys = [each.key if len(named.group_by) > 1 else (each.key,) for each in result.groups]
     fields += [field for place, field in enumerate(aggregation.group_by) if all(key[place] is None for key in keys)]
-    check_fields(client, [each.stored.path for each in fields], prefix)
+    check_fields(selection, [each.stored.path for each in fields])
 
 
 def _new_dotted_names(client: "Client", merge: object) -> list[tuple[str, ...]]:
@@ -159,21 +218,21 @@ def _literal_name_text(name: str) -> str:
     return f"the patch treats {name!r} as a literal name, and does not change {parent!r}. {remedy}"
 
 
-def check_patch_of_key(client: "Client", key: Text, merge: object) -> None:
+def check_patches(client: "Client", operations: Iterable[object], timeout: Duration | None) -> None:
     """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
-    if paths := _new_dotted_names(client, merge):
-        from .._core.hints import PROBE_TIMEOUT_S
-
-        with suppress(RingholdError):  # the patch itself reports what concerns it
-            _warn_of_hidden_fields(paths, [(client.get(key, timeout=PROBE_TIMEOUT_S)).value])
-
-
-def check_patches(client: "Client", operations: Iterable[object]) -> None:
-    """Examines only the first merge patch, so that a long batch is not held up."""
+    suspects = []
     for each in operations:
-        if isinstance(each, Patch) and each.merge:
-            check_patch_of_key(client, each.key, each.merge)
-            return
+        if isinstance(each, Patch) and (paths := _new_dotted_names(client, each.merge)):
+            suspects.append((each.key, paths))
+            if len(suspects) == PATCHED_KEYS_MAX:
+                break
+    if not suspects:
+        return
+    with suppress(RingholdError):  # the patch itself reports what concerns it
+        records = client.get_many([key for key, _ in suspects], timeout=_probe_timeout_s(client, timeout))
+        for (_, paths), record in zip(suspects, records, strict=True):
+            if record is not None:
+                _warn_of_hidden_fields(paths, [record.value])
 
 
 def check_patch_of_value(client: "Client", value: bytes, merge: object) -> None:
@@ -181,31 +240,23 @@ def check_patch_of_value(client: "Client", value: bytes, merge: object) -> None:
         _warn_of_hidden_fields(paths, [value])
 
 
-def check_removals(client: "Client", prefix: bytes, merge: object) -> None:
-    """For `patch_first`, whose other dotted names and operators the nodes refuse."""
-    removals = {name: None for name, value in _members(merge).items() if value is None}
-    if paths := _new_dotted_names(client, removals):
-        _warn_of_hidden_fields(paths, sample_values(client, prefix))
+def check_patch_by_filter(selection: Selection, merge: object) -> None:
+    """Warns if `{"a.b": None}` would remove nothing, while a match has the nested field.
 
-
-def refuse_dotted_removals(client: "Client", criteria: "Criteria", merge: object) -> None:
-    """Raises InvalidRequest if `{"a.b": None}` would remove nothing, while a match has the nested field.
-
-    The nodes refuse other dotted names in a bulk patch, but accept None so that such a member can be removed.
+    The nodes refuse other dotted names here, but accept None so that such a member can be removed. This check must not
+    refuse it either, because a repeated cleanup looks the same.
     """
-    for name, value in _members(merge).items():
-        if value is None and "." in str(name) and _is_only_nested(client, criteria, str(name)):
-            raise InvalidRequest(Reason.PATCH_INVALID, f"nothing was patched: {_literal_name_text(name)}")
+    check_filter(selection)
+    names = [name for name, value in _members(merge).items() if value is None and isinstance(name, str) and "." in name]
+    if not names:
+        return
+    from ..._internal.filters.parsing import filter_text
+    from .._core.hints import warn_program
+    from .._core.record_samples import RecordSample
 
-
-def _is_only_nested(client: "Client", criteria: "Criteria", name: str) -> bool:
-    def has_match_with(path: str) -> bool:
-        wanted = f'{{"$and": [{criteria.filter}, {json.dumps({path: {"$exists": True}})}]}}'
-        tag = criteria.hash_tag or None
-        matches = client.query(wanted, prefix=criteria.prefix, hash_tag=tag, allow_scan=criteria.allow_scan)
-        matches._explain_none = None
-        return matches.exists()
-
-    with suppress(RingholdError), running(None):  # the patch itself reports what concerns it
-        return has_match_with(name) and not has_match_with(escaped_name(name))
-    return False
+    either = [{path_text(path): {"$exists": True}} for name in names for path in ([name], name.split("."))]
+    wanted = f'{{"$and": [{filter_text(selection.filter or {})}, {json.dumps({"$or": either})}]}}'
+    sample = RecordSample(_sample(selection, wanted))
+    for name in names:
+        if sample.has(tuple(name.split("."))) and not sample.has((name,)):
+            warn_program(_literal_name_text(name))

@@ -18,7 +18,7 @@ from .._core.match_patches import PatchRun, request_without_edits
 from .._models.models import ModelMismatch
 from ..operations import EDIT_NAMES, Fields, Filter, Patch, PatchMatchesOptions, Set
 from ..results import Record, RequestOutcome
-from .field_warnings import check_filter, refuse_dotted_removals
+from .field_warnings import check_patch_by_filter, selection_of
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -187,6 +187,5 @@ def patch_matches(
     edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
     Patch(b"", merge, **edits)._fill_edits(request.edits)
     if not request.page_token:
-        check_filter(client, request.criteria.filter, request.criteria.prefix)
-        refuse_dotted_removals(client, request.criteria, merge)
+        check_patch_by_filter(selection_of(client, request.criteria, options.get("timeout")), merge)
     return MatchPatches(client=client, request=request, options=options, key_prefix=key_prefix).run()

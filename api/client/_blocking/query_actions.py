@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
-from .field_warnings import check_filter, check_removals
+from .field_warnings import check_filter, check_patch_by_filter, selection_of
 from .paging import delete_pages
 from .query_warnings import explain_order
 from .sender import Sender, sender_of
@@ -64,7 +64,7 @@ class StoredActions:
         return bool(self._criteria.filter)
 
     def delete(self) -> int:
-        check_filter(self._client, self._criteria.filter, self._criteria.prefix)
+        check_filter(selection_of(self._client, self._criteria, self._timeout_s))
         return delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
@@ -80,8 +80,7 @@ class StoredActions:
         Patch(b"", changes, **edits)._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        check_filter(self._client, self._criteria.filter, self._criteria.prefix)
-        check_removals(self._client, self._criteria.prefix, changes)
+        check_patch_by_filter(selection_of(self._client, self._criteria, timeout), changes)
         explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
         record, warnings = self._sender.run(call)
         for message in warnings:

@@ -102,7 +102,7 @@ def explain_order(client: "Client", prefix: bytes, order_by: Sequence[str], matc
     from .._core.numeric_texts import SAMPLE_RECORDS, numeric_texts_at, unconverted_path, warn_of_text_order
 
     for field in order_by:
-        if not sender_of(client).suspicions.take("text order", (prefix, field)):
+        if not sender_of(client).suspicions.take_field("text order", prefix, field):
             continue
         with suppress(RingholdError):  # no query fails for a warning
             if (path := unconverted_path(field)) is None:

@@ -1,6 +1,7 @@
 # Written by `make client` from _async/transact.py: change that module instead.
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
+import warnings
 from collections.abc import Callable
 from typing import Self
 
@@ -31,9 +32,14 @@ class Transaction:
         self._run = run
         self._parts = TransactRequest()
         self._operations: list[Operation] = []
-        self._check: Callable[[list[Operation]], None] | None = None
+        self._check: Callable[[list[Operation], Duration | None], None] | None = None
+        self._was_committed = False
 
-    def _checked_by(self, check: Callable[[list[Operation]], None]) -> Self:
+    def __del__(self) -> None:
+        if self._operations and not self._was_committed:
+            warnings.warn("a transaction from transact() was never executed: call its commit()", stacklevel=2)
+
+    def _checked_by(self, check: Callable[[list[Operation], Duration | None], None]) -> Self:
         """`check` gets the operations before a commit, and may warn."""
         self._check = check
         return self
@@ -62,6 +68,7 @@ class Transaction:
 
         Transactions across partitions need feature level 2. See `Client.set` for InDoubt.
         """
+        self._was_committed = True
         if self._check is not None:
-            self._check(self._operations)
+            self._check(self._operations, timeout)
         return self._run(self._core.transact(self._parts, request_id, anchor, timeout))

@@ -3,13 +3,12 @@
 import inspect
 import re
 import warnings
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault, to_bytes
-from ..._internal.indexes.sort_orders import order_fields, reinterpreted_names
 from ...errors import format_key
 from ..operations import AnyOf, Between
 
@@ -36,6 +35,9 @@ Suspicion: TypeAlias = Literal[
 
 SUBJECTS_MAX = 256
 """Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
+
+PREFIXES_MAX = 4
+"""Under which one field is examined. A program with a prefix for each user would otherwise use up SUBJECTS_MAX."""
 
 DEPTH_MAX = 8
 """Of the names that are examined in a patch, which may even contain itself."""
@@ -66,6 +68,7 @@ class Suspicions:
 
     def __init__(self) -> None:
         self._subjects: defaultdict[Suspicion, set[Hashable]] = defaultdict(set)
+        self._prefixes: Counter[Hashable] = Counter()
         self._declared: dict[str, str] = {}
         """The indexes that the client has declared or listed, by their names and by their first fields."""
 
@@ -94,6 +97,13 @@ class Suspicions:
         if subject in subjects or len(subjects) >= SUBJECTS_MAX:
             return False
         subjects.add(subject)
+        return True
+
+    def take_field(self, kind: Suspicion, prefix: bytes, field: Hashable) -> bool:
+        """Like `take`, for a field of the records under a prefix."""
+        if self._prefixes[kind, field] >= PREFIXES_MAX or not self.take(kind, (prefix, field)):
+            return False
+        self._prefixes[kind, field] += 1
         return True
 
 
@@ -174,17 +184,11 @@ def warn_of_update_operators(merge: Mapping[Any, object]) -> None:
 
 
 def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
-    """They keep their literal meaning, because an application declares its existing indexes again at each start."""
+    """They are not refused, because an application declares its existing indexes again at each start."""
     if isinstance(fields, Mapping) and -1 in fields.values():
         warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
     if isinstance(fields, set | frozenset) and len(texts) > 1:
         warn_program("a set of index fields has a different order in each process: pass a list")
-    for path in (each.partition(":")[0] for each in texts):
-        if not path.startswith("+") and reinterpreted_names(path):
-            warn_program(
-                f"the index reads one field named {path!r}: did you mean {order_fields(path)}? "
-                "If that is the field's name, put a + before it"
-            )
 
 
 def warn_program(message: str) -> None:

@@ -77,7 +77,10 @@ class RecordSample:
             return "pass several fields as a list"
         spelled = {each for path in named for each in path}
         meant = sorted(each for each in known - spelled if is_misspelling(name, each))
-        return f"did you mean {path_text((*parent, meant[0]))!r}?" if meant else None
+        if meant:
+            return f"did you mean {path_text((*parent, meant[0]))!r}?"
+        nested = [(*parent, each, name) for each in sorted(known - spelled) if not name.isdigit()]
+        return next((f"did you mean {path_text(each)!r}?" for each in nested if self.has(each)), None)
 
 
 def is_misspelling(name: str, known: str) -> bool:
@@ -119,6 +122,14 @@ def operands_by_path(condition: Condition) -> dict[Path, list[Operand | None]]:
     return found
 
 
+def _is_like_pattern(given: str, values: Sequence[str]) -> bool:
+    """Whether it has the wildcard of SQL's LIKE at one end, and the rest occurs in a value."""
+    part = given.strip("%")
+    if part == given or not part[:1].isalpha() or any("%" in each for each in values):
+        return False
+    return any(part in each for each in values)
+
+
 def _why_incomparable(operand: Operand | None, values: Sequence[Any]) -> str | None:
     if operand is None or operand.conversion or not values:
         return None
@@ -126,6 +137,8 @@ def _why_incomparable(operand: Operand | None, values: Sequence[Any]) -> str | N
     types = set(map(type, values))
     if isinstance(given, str) and types <= {int, float} and _NUMBER_OR_COMPARISON.fullmatch(given):
         return f"is a number, which no string matches: pass a number, or {OPERATOR_ADVICE}"
+    if isinstance(given, str) and types == {str} and _is_like_pattern(given, values):
+        return 'has no "%", which is not a wildcard in a filter: use $regex'
     if type(given) in (str, int, Decimal) and types == {bool} and given in _TRUTH_VALUES:
         return "is a boolean, which only True or False matches"
     if isinstance(given, tuple) and given and list not in types:

@@ -12,7 +12,7 @@ from typing import Any
 
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import IndexField
-from ..._internal.indexes.sort_orders import order_fields
+from ..._internal.indexes.sort_orders import notation_advice, order_fields
 from ...errors import InvalidRequest, Reason, format_key
 from .._core.hints import warn_program
 from ..operations import OrderBy
@@ -53,7 +53,7 @@ class ModelOrder:
             found = _ORDER_FIELD.fullmatch(text)
             assert found is not None, "the pattern matches any text"
             sign, path, options = found.groups()
-            field = descriptor_of(model, path)
+            field = _descriptor_of_sort_field(model, sign, path)
             field.check_is_stored()
             if not options and not field.keeps_order:
                 raise field.error("is not stored in the order of its values, so no index gives it: sort the objects")
@@ -130,6 +130,15 @@ class ModelOrder:
             self.paths[0],
             key,
         )
+
+
+def _descriptor_of_sort_field(model: type, sign: str, path: str) -> FieldDescriptor:
+    try:
+        return descriptor_of(model, path)
+    except ModelMismatch:
+        if advice := notation_advice(sign + path):
+            raise ModelMismatch(f"{model.__name__} has no field {path!r}; {advice}", path) from None
+        raise
 
 
 def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collection[str]) -> Written:

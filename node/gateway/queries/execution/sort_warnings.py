@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import reduce
 from operator import and_
 
+from .....api._internal.indexes.sort_orders import notation_advice
 from .....api._internal.wire.merge import NodeMatches
 from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ....statemachine.query_spec import Sorting
@@ -21,8 +22,8 @@ def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
 
 def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
     """The first page checks the field names, unless they come from a model, which sends `sort_fields`."""
-    checks_names = not (request.sort_fields or request.page_token)
-    return _limit_warnings(sort, answers) + (field_warnings(sort, answers) if checks_names else [])
+    of_fields = [] if request.page_token else field_warnings(sort, answers, has_model=bool(request.sort_fields))
+    return _limit_warnings(sort, answers) + of_fields
 
 
 def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
@@ -39,14 +40,19 @@ def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[s
     return [message]
 
 
-def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches], *, has_model: bool = False) -> list[str]:
     """A field that an index has is spelled correctly."""
     if not any(each.matches for each in answers):
         return []
     indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields
     absent = reduce(and_, [each.absent_sort_fields for each in answers])
-    return [
-        f"no matching record has the sort field {field.path!r}, so it does not affect the order: check its spelling"
-        for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False))
-        if absent & (1 << place) and index == AS_WRITTEN and place >= indexed
-    ]
+    warnings = []
+    for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False)):
+        if not absent & (1 << place) or index != AS_WRITTEN or place < indexed:
+            continue
+        is_descending = sort.sorting.descending != (place in sort.sorting.inverted)
+        advice = notation_advice(f"-{field.path}" if is_descending else field.path)
+        if advice or not has_model:  # a model has checked the spelling, but any key of a dict is valid
+            problem = f"no matching record has the sort field {field.path!r}, so it does not affect the order"
+            warnings.append(f"{problem}: {advice or 'check its spelling'}")
+    return warnings

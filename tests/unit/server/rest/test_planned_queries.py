@@ -109,3 +109,12 @@ async def test_after_leaves_out_a_key_or_an_index_value():
         assert [each["key"] for each in (await node.ask("GET /v1/index/i?after=2&to=4")).json["matches"]] == ["a/3"]
         for wrong in ("GET /v1/scan?after=a&from=a", "GET /v1/index/i?after=1&eq=2", "DELETE /v1/matches/i?after="):
             assert (await node.ask(wrong)).problem == (422, "QUERY_INVALID")
+
+
+async def test_an_order_in_the_notation_of_sql_is_a_name_and_warns_unless_a_record_has_it():
+    async with rest_node() as node:
+        await fill(node)
+        assert "did you mean '-n'?" in (await node.ask(query(order_by="n desc"))).json["warnings"][0]
+        await node.cluster.store(set_request("a/0", '{"n": 9, "n desc": 1}', {}))
+        page = (await node.ask(query(order_by="n desc"))).json
+        assert (page["records"][-1]["key"], "warnings" in page) == ("a/0", False)
