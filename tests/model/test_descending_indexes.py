@@ -139,6 +139,23 @@ async def test_constraints_watches_aggregates_and_transactions_use_a_descending_
 
 
 @virtual_time
+async def test_ties_keep_their_order_in_a_transaction():
+    """The gateway sorts again if the transaction has written a match, or if the query has several ranges."""
+    async with client_of(1) as client:
+        await store(client, {f"{{q}}{number}": {"g": 1, "n": 5} for number in range(3)})
+        await client.create_index("i", fields=["g", "-n"])
+
+        async def compare(txn):
+            txn.set("{q}1", json.dumps({"g": 1, "n": 5}))
+            for wanted in ({"g": 1}, {"g": {"$in": [0, 1]}}):
+                for order, keys in (("-n", [b"{q}0", b"{q}1"]), ("n", [b"{q}2", b"{q}1"])):
+                    assert await keys_of(txn.query(wanted, prefix="{q}", order_by=order, limit=2)) == keys
+
+        await client.transaction(compare)
+        assert await keys_of(client.query({"g": 1}, prefix="{q}", order_by="-n", limit=2)) == [b"{q}0", b"{q}1"]
+
+
+@virtual_time
 async def test_an_index_on_a_field_named_with_a_minus_keeps_its_meaning():
     async with client_of(1) as client:
         await store(client, {"r/1": {"-x": 1, "x": 2, "y": 0}, "r/2": {"-x": 2, "x": 3}})

@@ -10,6 +10,7 @@ tries the shard's key range and uses the smaller source.
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import groupby
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -328,7 +329,20 @@ def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[l
         Output(with_records=True, sorting=sorting),
     )
     found = yield from sorted_query(read, planned.plan.groups, spec)
-    return [(pair.partition(END)[2], row) for pair, row in found.matches]
+    ordered = found.matches
+    if planned.sort is None and planned.plan.spec.source.descending != order.descending:
+        ordered = yield from with_reversed_ties(ordered)
+    return [(pair.partition(END)[2], row) for pair, row in ordered]
+
+
+def with_reversed_ties(matches: Sequence[Match]) -> Sliced[list[Match]]:
+    """In an index whose first sort field is descending, the keys of equal values run against that field."""
+    ordered: list[Match] = []
+    for _, group in groupby(matches, key=lambda match: match[0].partition(END)[0]):
+        ties = list(group)
+        ordered += reversed(ties)
+        yield ITEM_WORK * len(ties)
+    return ordered
 
 
 def order_warnings(sort: PlannedSort, matches: Sequence[Match]) -> Sliced[list[str]]:
