@@ -33,6 +33,7 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
+from .empty_builds import EmptyBuilds
 from .requested import (
     asks_for,
     asks_for_successor,
@@ -87,6 +88,7 @@ class IndexService:
         )
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
+        self._empty_builds = EmptyBuilds(context=context, catalogs=self.catalogs)
         self.claim_collector = ClaimCollector(
             context=context, router=router, coordinator=transactions, replica_set=replication.replica_set
         )
@@ -132,6 +134,7 @@ class IndexService:
                 raise error_for(Reason.CHANGE_REFUSED, message)
             index = describe_with_successor(entry, catalog, copies, user)
             if is_new or index.state != pb2.INDEX_STATE_FAILED:
+                await self._empty_builds.update([index], catalog, coordinator.partitions, deadline)
                 return pb2.CreateIndexResponse(index=index, is_new=is_new)
             await self._quotas.check(user, entry.prefix, deadline)
             self._note_starter(entry, user)
@@ -266,12 +269,13 @@ class IndexService:
         self.catalogs.check_enabled()
         catalog, copies = await self._known_catalogs(deadline)
         silent = len(self.coordinator.partitions) - len(copies)
+        listed = catalog
         if request.name:
-            catalog = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
+            listed = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
         level = self._context.topology_store.topology.feature_level
         response = pb2.ListDefinitionsResponse(latest_rules=latest_rules_at(level))
         slice_ = Slice()
-        for name, its in sorted(entries_by_name(catalog).items()):
+        for name, its in sorted(entries_by_name(listed).items()):
             if slice_.spend(PART_WORK * max(1, len(copies))):
                 await slice_.pause()
             entry = current_entry(its, name)
@@ -280,6 +284,7 @@ class IndexService:
                 if entry.filter and not request.reads_filters:
                     described.definition.fields[0] = PARTIAL_MARK + entry.fields[0]
                 response.indexes.append(described)
+        await self._empty_builds.update(response.indexes, catalog, self.coordinator.partitions, deadline)
         return response
 
     async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[CatalogCopy]]:

@@ -1,9 +1,13 @@
 """A new index that covers existing records but gets no entries probably has a misspelled field."""
 
+from dataclasses import dataclass
+
 import pytest
 from model.cluster import client_of
 from model.test_planned_queries import store
 from support.virtual_time import virtual_time
+
+from ringhold import Index
 
 pytestmark = pytest.mark.long
 
@@ -25,3 +29,23 @@ async def test_only_the_call_that_builds_such_an_index_warns():
         await client.create_index("no records", prefix="other/", fields=["city"])
         await client.create_index("no matches", fields=["city"], filter={"n": -1})
         assert [each.name for each in await client.list_indexes() if each.built_empty] == ["partial"]
+
+
+@dataclass
+class Person:
+    __indexes__ = (Index("by_city", "ctiy"),)
+    ctiy: str | None = None
+
+
+@virtual_time
+async def test_a_model_warns_once_and_listings_until_there_are_entries():
+    async with client_of(1) as client:
+        await store(client, {"r/1": {"city": "Oslo"}})
+        people = client.collection(Person, prefix="r/")
+        with pytest.warns(UserWarning, match="got no entries.*ctiy"):
+            await people.ensure_indexes()
+        (index,) = await people.ensure_indexes()
+        assert (await client.rebuild_index(index.name)).built_empty
+        await people.set("2", Person("Rome"))
+        assert not (await client.list_indexes())[0].built_empty
+        assert not (await client.create_index(index.name, prefix="r/", fields=index.fields)).built_empty

@@ -20,7 +20,7 @@ from ...errors import (
     format_key,
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
-from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
+from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood, warn_if_built_empty
 from .._core.hints import warn_program
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, misplacement
@@ -97,8 +97,8 @@ class AsyncCollectionIndexes:
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
         if wait and check_records and self._indexes:
-            has_built = any(each.definition.name not in ready for each in self._indexes.values())
-            await self._warn_of_missed_records(existing, None if has_built else SAMPLE_RECORDS, timeout)
+            built = [name for name, each in self._indexes.items() if each.definition.name not in ready]
+            await self._warn_of_missed_records(existing, built, timeout)
         return [existing[index.definition.name] for index in self._indexes.values()]
 
     async def _create_index(
@@ -261,16 +261,19 @@ class AsyncCollectionIndexes:
                 return result
 
     async def _warn_of_missed_records(
-        self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None
+        self, existing: Mapping[str, DeclaredIndex], built: list[str], timeout: Duration | None
     ) -> None:
         # The records can't be compared with an index that has the rules of a later release.
         indexes = {name: it for name, it in self._indexes.items() if is_understood(existing[it.definition.name])}
         missed = MissedRecords(RecordChecker(keys=self._keys, indexes=indexes, existing=existing))
-        records = self._client.scan(prefix=self._keys.prefix, limit=limit, timeout=timeout)
+        records = self._client.scan(prefix=self._keys.prefix, limit=None if built else SAMPLE_RECORDS, timeout=timeout)
         with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
             while (page := await records._next_page()) is not None:
                 missed.add(page)
         missed.warn()
+        for name in built:
+            if not missed.has_any_of(name):  # that warning is more precise
+                warn_if_built_empty(existing[self._indexes[name].definition.name])
 
     async def before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing."""

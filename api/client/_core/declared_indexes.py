@@ -56,6 +56,7 @@ class DeclaredIndex:
     `filter` is the canonical JSON text of the filter of a partial index.
 
     `built_empty` means that the build found records that the index covers, but none had a value in the first field.
+    It is cleared once the index has entries.
     """
 
     name: str
@@ -285,7 +286,8 @@ def empty_build_text(index: DeclaredIndex) -> str:
         return ""
     return (
         f"index {index.name!r} got no entries when it was built: no record that it covers had a value in "
-        f"{abbreviated(index.fields[0])!r}. Check the field's spelling, and that the records are JSON objects"
+        f"{abbreviated(index.fields[0])!r}. Unless the field is new, check its spelling, and that the records are "
+        "JSON objects"
     )
 
 

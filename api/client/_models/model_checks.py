@@ -162,6 +162,9 @@ class MissedRecords:
                     self._counts[problem.index] += 1
                     self._examples.setdefault(problem.index, problem.message)
 
+    def has_any_of(self, index: str) -> bool:
+        return index in self._counts
+
     def warn(self) -> None:
         for name, count in self._counts.items():
             warn_program(
