@@ -8,7 +8,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ...ring.access import Permissions, Right
-from ...ring.feature_levels import BUILD_USERS_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
+from ...ring.feature_levels import BUILD_USERS_LEVEL, FAILED_INDEXES_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router
@@ -18,6 +18,7 @@ from ..replication.replication import Replication
 from ..runtime.slices import Slice
 from ..statemachine.catalog import (
     BUILDING,
+    DERIVING,
     DROPPING,
     FAILED,
     NAME_TAKEN,
@@ -281,6 +282,8 @@ class IndexService:
             entry = current_entry(its, name)
             if entry is not None and (user is None or any(may_see(user, each) for each in its.entries)):
                 described = describe_with_successor(entry, its, copies, user, silent)
+                if level >= FAILED_INDEXES_LEVEL and not silent:
+                    defer_failure(described, copies)
                 if entry.filter and not request.reads_filters:
                     described.definition.fields[0] = PARTIAL_MARK + entry.fields[0]
                 response.indexes.append(described)
@@ -340,6 +343,17 @@ def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> Ri
     where = f"such as one of the record {format_key(readable[0])}" if readable else "which an administrator can find"
     message = f"index {name!r} has explicit entries, {where}: remove them, or choose another name"
     return error_for(Reason.CHANGE_REFUSED, message)
+
+
+def defer_failure(described: pb2.DeclaredIndex, copies: Sequence[CatalogCopy]) -> None:
+    """A failed index rejects no write, so it is listed as building until all partitions know of the failure.
+
+    They may not know yet if the listing ran out of time to reconcile them.
+    """
+    for index in (described, described.successor):
+        states = (part.state for copy in copies for part in copy.with_id(index.id))
+        if index.state == pb2.INDEX_STATE_FAILED and any(state in DERIVING for state in states):
+            index.state = pb2.INDEX_STATE_BUILDING
 
 
 def describe_with_successor(
