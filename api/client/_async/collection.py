@@ -41,8 +41,9 @@ from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
-from .._core.hints import values_in, warn_program
+from .._core.hints import values_in
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
+from .._core.program_warnings import warn_program
 from .._core.query_pages import criteria_of, query_request
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._models.clock_gaps import warn_of_bound, warn_of_skipped

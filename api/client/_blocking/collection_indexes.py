@@ -22,7 +22,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood, warn_if_built_empty
-from .._core.hints import warn_program
+from .._core.program_warnings import warn_program
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, misplacement
 from .._models.model_declarations import indexes_of_model

@@ -15,7 +15,8 @@ from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
-from .._core.hints import MOVING_RECORDS, warn_program
+from .._core.hints import MOVING_RECORDS
+from .._core.program_warnings import warn_program
 from .._models.model_filters import text_of
 from .._models.model_indexes import ModelIndex
 from .._models.model_selections import ModelFilter, joined

@@ -12,7 +12,7 @@ from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import Effect, MutationCall, Result
 from .earlier_nodes import HOW_TO_UPGRADE
-from .hints import warn_program
+from .program_warnings import warn_program
 from .routing import PartitionState
 
 DECIMAL = "$numberDecimal"

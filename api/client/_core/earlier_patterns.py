@@ -27,7 +27,7 @@ def fall_back_to_pcre(request: Message) -> None:
     """Warns and removes the dialect markers, so that a result does not depend on which node leads a partition."""
     may_have_filter = any(hasattr(request, name) for name in ("criteria", "filter", "query"))
     if may_have_filter and remove_dialects(copy(request)):  # if the warning raises, a second call must warn again
-        from .hints import warn_program
+        from .program_warnings import warn_program
 
         warn_program(
             f"below feature level {PYTHON_PATTERNS_LEVEL}, this compiled pattern is read as PCRE and may select other "

@@ -1,8 +1,6 @@
 """Warnings about calls that succeed, but probably do not do what the program means."""
 
-import inspect
 import re
-import warnings
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
@@ -11,8 +9,7 @@ from typing import Any, Literal, TypeAlias
 from ..._internal.arguments import NoDefault, to_bytes
 from ...errors import format_key
 from ..operations import AnyOf, Between
-
-PACKAGE = __name__.partition(".")[0]
+from .program_warnings import warn_program
 
 MOVING_RECORDS = (
     "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
@@ -189,20 +186,3 @@ def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
         warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
     if isinstance(fields, set | frozenset) and len(texts) > 1:
         warn_program("a set of index fields has a different order in each process: pass a list")
-
-
-def warn_program(message: str) -> None:
-    """Issues a UserWarning for the line of the program that has called the client."""
-    frame, level = inspect.currentframe(), 1
-    while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
-        frame = frame.f_back
-        level += 1
-    warnings.warn(message, UserWarning, stacklevel=level)
-
-
-def warn_after_write(message: str) -> None:
-    """Only shows the warning if a filter makes it an error, which would hide the result of the write."""
-    try:
-        warn_program(message)
-    except UserWarning as warning:
-        warnings.showwarning(warning, UserWarning, PACKAGE, 0)

@@ -93,7 +93,7 @@ def current_run() -> FunctionRun | None:
 
 
 def warn(message: str) -> None:
-    from .hints import warn_program  # an application without warnings starts faster
+    from .program_warnings import warn_program  # an application without warnings starts faster
 
     warn_program(message)
 

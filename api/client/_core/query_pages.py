@@ -18,8 +18,8 @@ from ..operations import Filter, OrderBy
 from ..results import QueryExplanation
 from . import wire
 from .earlier_patterns import remove_dialects
-from .hints import warn_program
 from .pages import Pages, encode_token
+from .program_warnings import warn_program
 
 OFFSET_MARK = b"\x00offset"
 """In place of a node's token, none of which begins so: the query has not yet skipped the offset that follows."""

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from ..._internal.arguments import Text, to_bytes, wrong_type
 from ...errors import InvalidRequest, Reason, format_key
-from .._core.hints import warn_program
+from .._core.program_warnings import warn_program
 from ..operations import AnyKey
 from .models import ModelMismatch
 

@@ -23,7 +23,7 @@ from ..._internal.indexes.time_zones import TimeZone
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
-from .._core.hints import warn_program
+from .._core.program_warnings import warn_program
 from .clock_gaps import clock_time, gap_at, has_nanoseconds, in_zone
 from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits

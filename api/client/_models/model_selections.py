@@ -18,7 +18,7 @@ from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
-from .._core.hints import warn_program
+from .._core.program_warnings import warn_program
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
 from .clock_gaps import warn_of_bound

@@ -11,7 +11,7 @@ import msgspec
 
 from ..._internal.arguments import check_str
 from ...errors import InvalidRequest, Reason
-from .._core.hints import warn_program
+from .._core.program_warnings import warn_program
 from .model_loading import load_model, with_computed
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
 from .model_records import LoadedRecord

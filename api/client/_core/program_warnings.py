@@ -1,0 +1,23 @@
+"""Issues warnings for the application's line that called the client."""
+
+import inspect
+import warnings
+
+PACKAGE = __name__.partition(".")[0]
+
+
+def warn_program(message: str) -> None:
+    """Issues a UserWarning for the line of the program that has called the client."""
+    frame, level = inspect.currentframe(), 1
+    while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
+        frame = frame.f_back
+        level += 1
+    warnings.warn(message, UserWarning, stacklevel=level)
+
+
+def warn_after_write(message: str) -> None:
+    """Only shows the warning if a filter makes it an error, which would hide the result of the write."""
+    try:
+        warn_program(message)
+    except UserWarning as warning:
+        warnings.showwarning(warning, UserWarning, PACKAGE, 0)
