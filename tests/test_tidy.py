@@ -506,6 +506,7 @@ USES_OWN_INTERNALS = {
     "api/backup/restore_plans.py",
     "api/backup/restoring.py",
     "api/bulk/export_pages.py",
+    "api/cli/commands/planned_queries.py",
     "api/cli/shell/completion.py",
 }
 """The private members that these use are those of Ringhold's client, not of a dependency."""

@@ -59,9 +59,9 @@ class Groups:
         """The reads that wait for locked keys now."""
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
-        self.get_warming = Warming(engine, clock.now)
-        self.page_warming = Warming(engine, clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
-        self.seek_warming = Warming(engine, clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
+        self.get_warming = Warming(engine=engine, now=clock.now)
+        self.page_warming = Warming(engine=engine, now=clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
+        self.seek_warming = Warming(engine=engine, now=clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas

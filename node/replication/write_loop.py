@@ -121,7 +121,7 @@ class WriteLoop:
         self._applier = applier
         self._admission = admission
         self._transport = transport
-        self.warming = Warming(engine, clock.now)
+        self.warming = Warming(engine=engine, now=clock.now)
         self._sync_wait = SyncWait(applier.config.sync_wait_s_max)
         self._outbox: list[Outbound] | None = None
         """The messages of a step of the cycle, which leave together. None between the steps."""

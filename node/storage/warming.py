@@ -33,7 +33,7 @@ class Warming:
     Rows count as cold from the moment at which the score of the probes reaches COLD_SCORE, until it is 0 again.
     """
 
-    def __init__(self, engine: Engine, now: Callable[[], float], *, warm_interval_s: float = PROBE_INTERVAL_S) -> None:
+    def __init__(self, *, engine: Engine, now: Callable[[], float], warm_interval_s: float = PROBE_INTERVAL_S) -> None:
         self.is_cold = False
         self._warm_interval_s = warm_interval_s
         self._engine = engine
