@@ -544,7 +544,7 @@ class RunningNode:
         self.topology_contact.adopt(topology)
         self.quota_sums.adopt(topology)
         self.replication.inbox.cluster_groups = topology.groups
-        self.replication.transfers.preferred_leaders = topology.preferred_leaders
+        self.replication.transfers.adopt(topology)
         self.replication.membership_changes.topology = topology
         self.replication.disk_health.topology = topology
         self.membership.adopt(topology)

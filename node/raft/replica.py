@@ -1277,6 +1277,9 @@ class Replica(Generic[Pending]):
             return
         commits_configuration = self.commit_index < configuration_index <= index
         self.commit_index = index
+        if (transfer := state.transfer) is not None and not transfer.has_sent_timeout_now:
+            # A backlog is draining, and new commands would wait behind it anyway.
+            transfer.deadline = max(transfer.deadline, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
         if commits_configuration:
             self._inform_removed_members(state, now)
             self._track_members(state, now)

@@ -8,6 +8,7 @@ and its heartbeats tell the other nodes not to transfer any to it. See docs/inte
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from ...ring.topology import NodeState, Topology
 from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
@@ -29,6 +30,9 @@ TRANSFER_RETRY_S = 2.0
 LEADERSHIP_S_MIN = 1.0
 """A new leader keeps the group for at least this time, so that leaderships do not move back and forth."""
 
+CONGESTED_S = 1.0
+"""A node is congested if a command has waited this long."""
+
 Pending = TypeVar("Pending")
 
 
@@ -39,11 +43,20 @@ class LeaderTransfers:
         self.preferred_leaders: Mapping[int, str] = {}
         self.are_all_disks_slow = False
         """Whether a stuck sync is no reason to leave, because the next leader would wait as long (P13)."""
+        self.is_congested = False
+        self._successors: Mapping[int, Sequence[str]] = {}
+        """The targets of each group while this node is being decommissioned."""
         self._node_id = node_id
         self._support = support
         self.leaderships_gained = 0
         self._blockers: dict[str, None] = {}
         self._not_before: dict[int, float] = {}
+
+    def adopt(self, topology: Topology) -> None:
+        self.preferred_leaders = topology.preferred_leaders
+        own = topology.node(self._node_id)
+        is_leaving = own is not None and own.state is NodeState.LEAVING
+        self._successors = {group: topology.targets_of(group) for group in topology.groups} if is_leaving else {}
 
     @property
     def refuses_leadership(self) -> bool:
@@ -116,8 +129,13 @@ class LeaderTransfers:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
-        is_due = self._not_before.get(replica.group, 0.0) <= now and self._is_responsive(preferred)
-        return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
+        if self._not_before.get(replica.group, 0.0) > now:
+            return None
+        if self.is_congested and (successors := self._successors.get(replica.group)):
+            # The preferred leader may need a snapshot from this node, which would wait for the writers forever.
+            return next((node for node in successors if self._is_transfer_target(replica, node, now)), None)
+        is_ready = self._is_responsive(preferred) and self._is_transfer_target(replica, preferred, now)
+        return preferred if is_ready else None
 
     def _is_responsive(self, node: str) -> bool:
         """All groups share a node's sessions and CPU, so a backlog in any of them would delay its commits (P6)."""

@@ -49,7 +49,7 @@ from .groups import Groups
 from .heartbeats import Heartbeats
 from .inbox import RaftInbox
 from .instant_sweeper import InstantSweeper
-from .leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK, LeaderTransfers
+from .leader_transfer import CONGESTED_S, DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK, LeaderTransfers
 from .liveness import Liveness
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
@@ -306,6 +306,7 @@ class Replication:
             self._expiry.tick(now, self.admission.pending_commands)
             self.instant_sweeper.tick(now)
             self._tick_transactions(now)
+            self.transfers.is_congested = self.admission.has_old_commands(now, CONGESTED_S)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
 

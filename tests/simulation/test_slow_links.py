@@ -1,6 +1,7 @@
 """Large messages, joins and catching up over links with little bandwidth (P6, P13, P22)."""
 
 import asyncio
+from contextlib import suppress
 from math import inf
 
 import pytest
@@ -11,8 +12,10 @@ from simulation.world.machines import PARTITIONS, Machine
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
+from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.snapshots import race
 from ringhold.node.snapshots.precedence import Precedence
@@ -177,5 +180,31 @@ def test_a_transfer_pauses_only_for_writes_that_wait_for_the_network() -> None:
         leader.node.replication.recent_loop_lag_s = 0.03  # simulated work takes no time
         assert not precedence.are_writers_delayed(group, leader.clock.now())
         await writing
+
+    run_without_faults(scenario)
+
+
+def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned() -> None:
+    """Its backlog takes longer than a transfer's timeout, and its followers report it as theirs."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        slow = await cluster.join()
+        await cluster.wait_until_settled()
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(3)
+        partition = next(each for each in range(PARTITIONS) if leader_first(cluster, each)[0] is slow)
+        cluster.simulator.network.bytes_per_s = {slow.name: 1.5 * MIB}
+
+        async def offer(key: bytes) -> None:
+            with suppress(Overloaded):
+                await write(cluster, cluster.machines[0], key, 256 * KIB)
+
+        async with asyncio.TaskGroup() as writes:
+            for number, key in enumerate(keys_in(partition)[:20] * 2):
+                writes.create_task(offer(key))
+                await pass_time(0.25)
+                if number == 12:
+                    writes.create_task(cluster.change_topology(ClusterOperation(decommission=slow.name)))
+            assert leader_first(cluster, partition)[0] is not slow
 
     run_without_faults(scenario)
