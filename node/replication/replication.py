@@ -64,9 +64,6 @@ from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05
 
-LAG_TICKS = 16
-"""The recent lag of the event loop is a moving average over about this many ticks."""
-
 LOG_CHECK_INTERVAL_S = 0.25
 """How often ticks look for logs to compact, while they find none. A group that writes compacts its log anyway."""
 
@@ -149,10 +146,8 @@ class Replication:
 
     `groups` reads, `proposals` writes, `inbox` receives from peers, `liveness` knows which of them are alive,
     `replica_set` creates and destroys replicas, and `membership_changes` and `transfers` move them and their leaders.
-    `loop_lags` counts by how much each tick was late, and `recent_loop_lag_s` is their moving average.
+    `loop_lags` counts by how much each tick was late.
     """
-
-    recent_loop_lag_s = 0.0
 
     def __init__(
         self,
@@ -278,10 +273,8 @@ class Replication:
             due_at = await self._wait_for_tick()
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
-            late_s = max(0.0, now - due_at)
-            self.loop_lags.observe(late_s)
-            self.recent_loop_lag_s += (late_s - self.recent_loop_lag_s) / LAG_TICKS
-            self._tick_disk_health(late_s, now)
+            self.loop_lags.observe(max(0.0, now - due_at))
+            self._tick_disk_health(max(0.0, now - due_at), now)
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S

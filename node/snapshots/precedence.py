@@ -15,16 +15,11 @@ it. Lower: a cluster that is merely busy moves no data."""
 BACKLOG_BYTES_MIN = 256 * 1024
 """Fewer pending bytes do not wait for bandwidth. Their node may be short of CPU, and a move may be the remedy."""
 
-BUSY_LOOP_LAG_S = 0.01
-"""With this lag, writes wait for the CPU. A bulk load keeps them waiting however long a transfer pauses, so only the
-pacer slows it then (pace.py)."""
-
 
 class Precedence:
     """Answers for the source of transfers, which need not be the leader."""
 
     def __init__(self, replication: Replication) -> None:
-        self._replication = replication
         self._replicas = replication.replica_set.replicas
         self._membership_changes = replication.membership_changes
         self._admission = replication.admission
@@ -47,8 +42,6 @@ class Precedence:
 
     def are_writers_delayed(self, group: int, now: float) -> bool:
         """Whether writes queue up on this node, as they do when transfers take the bandwidth of its followers."""
-        if self._replication.recent_loop_lag_s >= BUSY_LOOP_LAG_S:
-            return False
         admission, support = self._admission, self._replicas[group].support
         late_s = LATE_COMMIT_S * support.timeout_factor + SYNCS_PER_RESPONSE * support.usual_sync_s
         return admission.pending_bytes >= BACKLOG_BYTES_MIN and admission.has_old_commands(now, late_s)

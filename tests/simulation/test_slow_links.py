@@ -167,23 +167,6 @@ def test_a_transfer_is_a_repair_only_if_an_established_voter_is_missing() -> Non
     run_without_faults(scenario)
 
 
-def test_a_transfer_pauses_only_for_writes_that_wait_for_the_network() -> None:
-    """A bulk load that saturates the CPU always has late writes, and would starve a join."""
-
-    async def scenario(cluster: FaultFreeCluster) -> None:
-        await limit_all_links(cluster, TEN_MBIT)
-        leader, group = leader_first(cluster, 0)[0], group_of_partition(0)
-        precedence = Precedence(leader.node.replication)
-        writing = asyncio.ensure_future(write(cluster, leader, keys_in(0)[0], MIB))
-        await pass_time(0.7)
-        assert precedence.are_writers_delayed(group, leader.clock.now())
-        leader.node.replication.recent_loop_lag_s = 0.03  # simulated work takes no time
-        assert not precedence.are_writers_delayed(group, leader.clock.now())
-        await writing
-
-    run_without_faults(scenario)
-
-
 def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned() -> None:
     """Its backlog takes longer than a transfer's timeout, and its followers report it as theirs."""
 
