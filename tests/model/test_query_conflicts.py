@@ -46,7 +46,7 @@ async def hotel():
         yield client
 
 
-async def conflicts(client, writer):
+async def conflicts(client, writer, wanted=None, order_by=None):
     """Whether a query fails to commit while the writer is decided and not finished."""
     await client.batch([Set(FIRST, day(5)), Set(SECOND, day(5)), Set(OUTSIDE, day(1)), Delete(NEW)])
     is_decided, may_finish = asyncio.Event(), asyncio.Event()
@@ -63,7 +63,9 @@ async def conflicts(client, writer):
         runs += 1
         if runs > 1:
             may_finish.set()
-        await txn.query({"day": {"$in": [3, 5]}}, prefix=SHARD).exists()
+        await txn.query(
+            {"day": {"$in": [3, 5]}} if wanted is None else wanted, order_by=order_by, prefix=SHARD
+        ).exists()
 
     with before_steps(hold_finishes):
         writing = asyncio.ensure_future(writer.commit())
@@ -89,3 +91,28 @@ async def test_any_write_to_the_shard_conflicts_below_the_feature_level_and_beyo
     with replaced(constant, value):
         async with hotel() as client:
             assert await conflicts(client, client.transact().then(Set("wallet", ""), Set(NEW, day(4))))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("indexes", "wanted", "order_by", "first"),
+    [
+        ([["-day"]], {"day": {"$in": [3, 5, 7]}}, "-day", {"day": 7}),
+        ([["-day"]], {"day": {"$in": [3, 5, 7]}}, "day", {"day": 3}),
+        ([["day"]], {"day": {"$in": [3, 5, 7]}}, "-day", {"day": 7}),
+        ([["day"]], {}, "-day", {"day": 7}),
+        ([["day"]], {"day": {"$ne": None}}, "-day", {"day": 7}),
+        ([["day"]], {"night": 1}, "-day", {"night": 1}),
+        ([["day"], ["night"]], {"$or": [{"day": 3}, {"night": 3}]}, None, {"night": 3}),
+        ([["day", "night"]], {"night": 3}, None, {"day": 4, "night": 3}),
+        ([["day", "night"]], {"day": {"$gt": 0}, "night": 3}, None, {"day": 4, "night": 3}),
+        ([["-day", "night"]], {"day": {"$in": [3, 4]}}, "night", {"day": 3, "night": 3}),
+    ],
+)
+@virtual_time
+async def test_a_new_first_result_conflicts_under_every_plan(indexes, wanted, order_by, first):
+    async with client_of(1) as client:
+        for number, fields in enumerate(indexes):
+            await client.create_index(f"index{number}", prefix="b/", fields=fields)
+        writer = client.transact().then(Set("wallet", ""), Set(NEW, json.dumps(first)))
+        assert await conflicts(client, writer, wanted, order_by)

@@ -24,7 +24,7 @@ def test_a_lost_row_violates_a_condition(table):
     assert violations(rows, rows, Counter())
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_the_five_profiles_run_concurrently():
     async with client_of(1) as client:
