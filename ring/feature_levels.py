@@ -94,6 +94,8 @@ INDEXED_SORTS_LEVEL = 5
 
 LARGE_TRANSACTIONS_LEVEL = 5
 """A transaction may have more operations than a command of a batch."""
+REREAD_VALIDATION_LEVEL = 5
+"""Reads report whether a deleted version may return, so clients can validate a transaction by reading again."""
 PRECISE_CONFLICTS_LEVEL = 5
 """A prepared write conflicts with a transaction's index query only if it affects the examined ranges."""
 DESCENDING_LEVEL = 5

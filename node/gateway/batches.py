@@ -286,6 +286,8 @@ class BatchInProgress:
                 await self._filling.pause()
             try:
                 self._results[position].get.CopyFrom(get_response(row, header))
+                if answer.versions_may_return:
+                    self._results[position].get.version_may_return = True
             except RingholdError as error:
                 self._fail((position,), error)
         return items[len(rows) :]

@@ -209,6 +209,8 @@ class Gateway:
             return get_response(answer.rows[0], stale_header_of(partition, topology, answer.behind_ms))
         answer = await self.router.read(group_of_partition(partition), (key,), deadline)
         response = get_response(answer.rows[0], header_of(partition, topology, answer.log_time_ms))
+        if answer.versions_may_return:
+            response.version_may_return = True
         if self.turns.queues:
             response.last_ticket = self.turns.last_ticket(key)
         return response

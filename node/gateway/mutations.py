@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 from ...api._internal.documents.edits import edits_in
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.wire.status import to_operation_error
+from ...api._internal.wire.transactions import READ_LESS
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ...api.limits import MIB, TTL_MS_MAX, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -213,9 +214,10 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
         return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:
         message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
+        message += ". Split the work into several transactions"
         return error_for(Reason.TRANSACTION_INVALID, message, {"limit": str(result.version)})
     if result.refusal == READS_TOO_LARGE:
-        message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB"
+        message = f"a transaction reads at most {READ_BYTES_MAX // MIB} MiB. {READ_LESS}"
         return error_for(Reason.ANSWER_TOO_LARGE, message, {"limit": str(READ_BYTES_MAX)})
     if result.refusal == ABOVE_REVISION:
         message = f"a version is above the revision {result.version} of its partition: call PrepareRestore first"

@@ -15,6 +15,7 @@ from ..statemachine.contract import StateMachine
 from ..statemachine.expiry import ReadTime, expiry_time_ms
 from ..statemachine.locks import Locks
 from ..statemachine.records import RecordStateMachine
+from ..statemachine.skipped_versions import versions_may_return
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView
@@ -193,9 +194,11 @@ class Groups:
         replica = self._replicas.get(group)
         if replica is None or not replica.has_read_lease(now):
             raise self._replica_set.not_leader(group)
-        if self._state_machines[group].state.prepared_parts:
+        state = self._state_machines[group].state
+        if state.prepared_parts:
             self._check_unlocked(group, keys)
-        return ReadAnswer(self._read_rows(group, keys, bytes_max), replica.term, replica.log_time_ms(now))
+        rows = self._read_rows(group, keys, bytes_max)
+        return ReadAnswer(rows, replica.term, replica.log_time_ms(now), versions_may_return=versions_may_return(state))
 
     def read_confirmed(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The newest rows under `keys`, right after `confirm_leadership` has returned, without an await in between.
@@ -240,7 +243,9 @@ class Groups:
         replica = self._replicas.get(group)
         if replica is None or not replica.has_applied_current_term:
             raise self._replica_set.not_leader(group)
-        return ReadAnswer(self._read_rows(group, keys, bytes_max), replica.term, replica.log_time_ms(self._clock.now()))
+        rows = self._read_rows(group, keys, bytes_max)
+        may_return = versions_may_return(self._state_machines[group].state)
+        return ReadAnswer(rows, replica.term, replica.log_time_ms(self._clock.now()), versions_may_return=may_return)
 
     def read_stale(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The rows that the local replica has. Raises NotLeader if it is not healthy, DataLoss, or InvalidRequest."""

@@ -99,6 +99,7 @@ class ReadAnswer(msgspec.Struct, frozen=True):
     term: int
     log_time_ms: int
     behind_ms: int | None = 0
+    versions_may_return: bool = False
 
 
 CommandId: TypeAlias = tuple[int, bytes]

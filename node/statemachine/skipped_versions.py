@@ -39,6 +39,11 @@ def may_keep_version(state: GroupState, version: int, replaced_version: int) -> 
     return max(state.skipped_after, replaced_version) < version <= state.skipped_until
 
 
+def versions_may_return(state: GroupState) -> bool:
+    """Whether a current record may be deleted and then restored with the same version, as by a repeated batch."""
+    return state.skipped_after < state.skipped_until or state.mode.kind == GroupMode.KIND_STANDBY
+
+
 def note_deleted(state: GroupState, row: bytes) -> None:
     """If the row was written after the restore began, nothing shows any longer that its key had a later version."""
     if state.skipped_after < state.skipped_until < int.from_bytes(row[1:9], "big"):

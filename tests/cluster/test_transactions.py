@@ -224,7 +224,7 @@ def test_a_function_that_fails_writes_nothing(client: Client) -> None:
         for then, kind, message in (
             (lambda txn: txn.get("missing"), KeyNotFound, "'missing'"),
             (lambda txn: txn.set("b", "", ttl=-1), InvalidRequest, "ttl is -1"),
-            (lambda txn: txn.get_many(map(str, range(1_001))), InvalidRequest, "at most 1,000 reads"),
+            (lambda txn: txn.get_many(map(str, range(1_001))), InvalidRequest, "at most 1,000 reads.*plain get_many"),
             (lambda txn: [txn.delete(str(each)) for each in range(251)], InvalidRequest, "this one has 251"),
             (lambda txn: txn.of("p/"), TypeError, "a view or a collection"),
             (lambda txn: txn.of(other.namespace("p/")), ValueError, "another client"),
@@ -235,6 +235,21 @@ def test_a_function_that_fails_writes_nothing(client: Client) -> None:
     assert values(client, "a") == [b"10"]
     client.transaction(failing(lambda txn: txn.get_many(map(str, range(93)))))
     assert values(client, "a") == [b"0"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("megabytes", "queries"), [(4, False), (5, False), (9, False), (9, True)])
+def test_too_many_bytes_name_the_limit_of_a_transaction(client: Client, megabytes: int, queries: bool) -> None:
+    """The gateway, the node's transport or the client's transport refuses it."""
+
+    def write(txn):
+        for number in range(megabytes):
+            txn.set(f"{{large}}{number}", bytes(1_000_000))
+        return queries and txn.query(hash_tag="large").count()
+
+    with pytest.raises(InvalidRequest, match=r"limit is 3,145,728; nothing was written\. Split"):
+        client.transaction(write)
+    assert not client.exists("{large}0")
 
 
 def test_a_function_that_always_loses_gives_up(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,9 +1,10 @@
 """A transaction takes 1,000 reads and 250 writes, within one partition and across partitions."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
-from model.cluster import client_of
+from model.cluster import client_of, replaced
 from support.virtual_time import virtual_time
 
 from ringhold import (
@@ -17,12 +18,13 @@ from ringhold import (
     InvalidRequest,
     Patch,
     Set,
-    Unsupported,
 )
-from ringhold.node.gateway.transactions.requests import check_size_enabled
+from ringhold.api.client._async.sender import sender_of
 
 READS, WRITES = 1_000, 250
-in_one_and_all_partitions = pytest.mark.parametrize("prefix", ["s/{one}/", "s/"])
+in_one_and_all_partitions = pytest.mark.parametrize(
+    "prefix", [pytest.param("s/{one}/", marks=pytest.mark.exhaustive), "s/"]
+)
 
 
 @dataclass
@@ -60,7 +62,7 @@ async def test_the_largest_function_moves_unique_values_and_is_watched(prefix):
         assert [each.value.number for each in found if each] == list(range(1, WRITES + 1))
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @in_one_and_all_partitions
 @virtual_time
 async def test_results_and_errors_keep_their_positions_in_the_longest_branch(prefix):
@@ -88,7 +90,23 @@ async def test_one_more_is_refused_and_writes_nothing():
         assert not await client.exists("k")
 
 
-def test_a_large_transaction_needs_feature_level_5():
-    check_size_enabled(96, 4)
-    with pytest.raises(Unsupported, match="more than 96; this needs feature level 5"):
-        check_size_enabled(97, 4)
+@pytest.mark.long
+@virtual_time
+async def test_below_the_feature_level_the_97th_operation_is_an_invalid_request():
+    keys = [f"{{one}}{number}" for number in range(97)]
+
+    async def fill(txn):
+        with suppress(InvalidRequest):
+            for key in keys:
+                txn.set(key, "")
+
+    async with client_of(1) as client:
+        with replaced("LARGE_TRANSACTIONS_LEVEL", 99):
+            for call in (client.get_many(keys, atomic=True), client.transaction(lambda txn: txn.get_many(keys))):
+                with pytest.raises(InvalidRequest, match="ringhold cluster upgrade") as refused:
+                    await call
+                assert (refused.value.reason, refused.value.details["limit"]) == ("TRANSACTION_INVALID", "96")
+            await client.transaction(fill)
+        sender_of(client).core.routing.feature_level = 4  # as in a client that was idle during the upgrade
+        found = await client.transaction(lambda txn: txn.get_many(keys))
+        assert list(map(bool, found)) == [True] * 96 + [False]

@@ -6,7 +6,9 @@ from simulation.workloads.transaction_scenario import before_steps
 from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
-from ringhold import Set
+from ringhold import Delete, Set
+from ringhold.api.client._async.sender import sender_of
+from ringhold.api.proto.ringhold.v1.backups_pb2 import PrepareRestoreRequest, RestoreRecordsRequest
 
 
 @virtual_time
@@ -42,5 +44,36 @@ async def test_a_lease_that_expires_is_not_seen_together_with_its_successor():
                 with as_rival():
                     await client.set("new", "")
             return old, await txn.exists("new")
+
+        assert await client.transaction(holders) == (False, True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first_keys", [["old"], ["old", "other"]], ids=["get", "batch"])
+@virtual_time
+async def test_a_record_that_is_restored_twice_is_not_seen_together_with_its_successor(first_keys, monkeypatch):
+    async with client_of(1) as client:
+        send, get_many = sender_of(client).bulk_read, client.get_many
+        batch = RestoreRecordsRequest(records=[{"key": b"old", "version": 50, "create_version": 50}])
+        await client.set("other", "")
+        await send(PrepareRestoreRequest(revisions=[100], restore_id=bytes(16)), None)
+        await send(batch, None)
+
+        async def restore_before_old_is_read(keys, *, atomic=False, **options):
+            if atomic:
+                return await get_many(keys, atomic=True, **options)
+            found = dict(zip(keys, await get_many(keys), strict=True))
+            await client.delete("new")
+            await send(batch, None)
+            found[b"old"] = await client.get("old")
+            return [found[key] for key in keys]
+
+        async def holders(txn):
+            old, *_ = await txn.get_many(first_keys)
+            if old:
+                with as_rival():
+                    await client.transact().then(Delete("old"), Set("new", "")).commit()
+                monkeypatch.setattr(client, "get_many", restore_before_old_is_read)
+            return bool(old), await txn.exists("new")
 
         assert await client.transaction(holders) == (False, True)

@@ -10,7 +10,7 @@ from support.forked_processes import ForkedProcess
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_for_preferred_leaders, wait_until
 from support.releases import FORMAT_5
 
-from ringhold import Client, Set, Unsupported
+from ringhold import Client, InvalidRequest, Set
 from ringhold.api.backup import BackupDestination
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.continuous.series import newest_points
@@ -71,10 +71,10 @@ def test_large_transactions_begin_with_the_feature_level_and_reach_restore_point
         client.create_index("day", prefix="b/", fields=["day"])
         book_in_all_partitions(client, 1)
         for tag in range(12):  # each node is the gateway of some
-            with pytest.raises(Unsupported, match="feature level 5"):
+            with pytest.raises(InvalidRequest, match="feature level 5"):
                 client.transact().then(*[Set(f"{{{tag}}}", "")] * 97).commit()
         for function in (count_up, lambda txn: txn.get_many(KEYS)):
-            with pytest.raises(Unsupported, match="feature level 5"):
+            with pytest.raises(InvalidRequest, match="feature level 5"):
                 client.transaction(function)
 
         assert old.terminate() == 0

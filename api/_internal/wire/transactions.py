@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Literal, TypeAlias
 
+from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
 
@@ -14,6 +15,9 @@ TRANSACTION_OPERATIONS_MAX = TRANSACTION_READS_MAX + TRANSACTION_WRITES_MAX
 
 SMALL_TRANSACTION_OPERATIONS_MAX = 96
 """The limit on reads and writes together below LARGE_TRANSACTIONS_LEVEL."""
+
+WRITE_LESS = "Split the work into several transactions, or use a batch if it need not be atomic"
+READ_LESS = "Split the work into several transactions, or use a plain get_many for reads that need not be atomic"
 
 Operator: TypeAlias = Literal["<", "<=", ">", ">=", "==", "!="]
 
@@ -30,18 +34,34 @@ OPERATOR_SIGNS: Mapping[str, kv_pb2.Operator] = {
 def check_operation_counts(*, reads: int, writes: int) -> None:
     """Raises InvalidRequest if a transaction has too many of either."""
     if reads > TRANSACTION_READS_MAX:
-        raise too_many("reads and comparisons", reads, TRANSACTION_READS_MAX)
+        raise too_many("reads and comparisons", reads, TRANSACTION_READS_MAX, READ_LESS)
     if writes > TRANSACTION_WRITES_MAX:
         raise too_many("writes", writes, TRANSACTION_WRITES_MAX)
 
 
-def too_many(what: str, count: int, limit: int) -> InvalidRequest:
+def is_size_enabled(operation_count: int, feature_level: int) -> bool:
+    return operation_count <= SMALL_TRANSACTION_OPERATIONS_MAX or feature_level >= LARGE_TRANSACTIONS_LEVEL
+
+
+def size_not_enabled(operation_count: int) -> InvalidRequest:
+    """Not Unsupported, because existing programs catch InvalidRequest for this limit."""
+    what = f"reads and writes below feature level {LARGE_TRANSACTIONS_LEVEL}"
+    advice = "Split the work, or upgrade all nodes and run `ringhold cluster upgrade`"
+    return too_many(what, operation_count, SMALL_TRANSACTION_OPERATIONS_MAX, advice)
+
+
+def too_many(what: str, count: int, limit: int, advice: str = WRITE_LESS) -> InvalidRequest:
     return InvalidRequest(
         Reason.TRANSACTION_INVALID,
-        f"a transaction can have at most {limit:,} {what}, and this one has {count:,}; nothing was written. Split the "
-        "work into several transactions, or use a batch if it need not be atomic",
+        f"a transaction can have at most {limit:,} {what}, and this one has {count:,}; nothing was written. {advice}",
         {"count": str(count), "limit": str(limit)},
     )
+
+
+def too_many_bytes(reason: Reason, size: int, limit: int, *, is_default: bool = False) -> InvalidRequest:
+    allowed = f"the {'default limit' if is_default else 'limit'} is {limit:,}"
+    message = f"the transaction has {size:,} bytes, and {allowed}; nothing was written. {WRITE_LESS}"
+    return InvalidRequest(reason, message, {"size": str(size), "limit": str(limit)})
 
 
 def written_and_read_keys(operations: Iterable[kv_pb2.Operation]) -> tuple[list[bytes], list[bytes]]:

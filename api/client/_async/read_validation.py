@@ -6,9 +6,7 @@ See "Read-only transactions" in docs/internals/transactions.md.
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ..._internal.arguments import Duration
-from ..._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX
 from ...errors import InDoubt, InvalidRequest, Reason
 from .._core.read_sets import ReadSet, Records
 from .._core.retry_state import without_doubt
@@ -26,20 +24,18 @@ class AsyncReader(Protocol):
     def transact(self) -> AsyncTransaction: ...
 
 
-async def validate_reads(
-    client: AsyncReader, reads: ReadSet, feature_level: int, timeout: Duration | None
-) -> Records | None:
+async def validate_reads(client: AsyncReader, reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Returns None if the reads are consistent. Otherwise returns a snapshot for the next run, which may be empty."""
     if reads.is_of_one_instant:
         return None
-    compared, reread = reads.split_for_validation()
-    if feature_level < LARGE_TRANSACTIONS_LEVEL and reads.count > SMALL_TRANSACTION_OPERATIONS_MAX:
-        compared, reread = list(reads.read), []  # so that the cluster always refuses it, and not only after a conflict
     try:
-        # The order matters: the moment of the comparison must lie between the two reads of every other record.
-        have_held = await hold_together(client, reads, compared, timeout)
-        if have_held and await are_unchanged(client, reads, reread, timeout):
-            return None
+        # If all keys need a transaction anyway, the atomic read below also provides the next snapshot.
+        if reads.can_be_reread or not reads.can_be_fetched:
+            compared, reread = reads.split_for_validation()
+            # The order matters: the moment of the comparison must lie between the two reads of every other record.
+            have_held = await hold_together(client, reads, compared, timeout)
+            if have_held and await are_unchanged(client, reads, reread, timeout):
+                return None
         if not reads.can_be_fetched:
             return {}
         records = await client.get_many(reads.read, atomic=True, timeout=timeout)

@@ -9,6 +9,7 @@ from contextlib import closing
 from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
+from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
 from ...errors import (
@@ -19,6 +20,7 @@ from ...errors import (
     TransactionConflict,
     format_key,
 )
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
 from .._core.outside_calls import FunctionRun, current_run, running
@@ -272,14 +274,15 @@ async def run_transaction(
     if not callable(function):
         raise wrong_type("function", "a function of the transaction", function)
     client = space.client
+    routing = sender_of(client).core.routing
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
     turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
-            reads, started_at = ReadSet(newer or {}), now_s()
-            run = FunctionRun(reads, sender_of(client).core.routing, outer=current_run())
+            reads, started_at = ReadSet(newer or {}, routing), now_s()
+            run = FunctionRun(reads, routing, outer=current_run())
             has_waited = False
             try:
                 with closing(reads), running(run):
@@ -341,7 +344,11 @@ async def commit(client: "AsyncClient", reads: ReadSet, timeout: Duration | None
 
 
 async def validate(client: "AsyncClient", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    return await validate_reads(client, reads, sender_of(client).core.routing.feature_level, timeout)
+    if reads.needs_higher_level:  # a client that refuses before it sends anything would never learn of an upgrade
+        topology = await sender_of(client).bulk_read(TopologyRequest(), timeout)
+        if topology.feature_level >= LARGE_TRANSACTIONS_LEVEL:
+            return {}
+    return await validate_reads(client, reads, timeout)
 
 
 add_methods(AsyncTransactionScope, put="set")

@@ -193,7 +193,9 @@ class CallContext:
     """By the address of a node that does not know the service Turns: when to ask it again."""
 
     def record_of(self, key: bytes, response: GetResponse) -> Record:
-        """Converts the response to a Get, and takes note of the queue of its key."""
+        """Converts the response to a Get, and notes what transaction functions need to know about it."""
+        if response.version_may_return:
+            self.routing.reads_during_restores += 1
         if response.last_ticket or self.queued_keys.last_tickets:
             self.queued_keys.observe(key, response.last_ticket)
         return record_of(key, response)

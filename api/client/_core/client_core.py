@@ -217,6 +217,7 @@ class ClientCore:
             raise InvalidRequest(Reason.CONSISTENCY_INVALID, message)
         if len(keys) > TRANSACTION_READS_MAX:
             message = f"at most {TRANSACTION_READS_MAX:,} keys can be read atomically, not {len(keys):,}"
+            message += ": read fewer at a time, or leave out atomic=True"
             raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(TRANSACTION_READS_MAX)})
         request = kv_pb2.TransactRequest(then=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys])
         parse = partial(wire.transaction_result_of, request)

@@ -22,7 +22,9 @@ from ..._internal.indexes.selections import selects_whole_index
 from ..._internal.values.paths import has_escaped_dot
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
+from ..._internal.wire.transactions import too_many_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
+from ...limits import Limits
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest, PatchMatchesRequest
 
@@ -98,14 +100,17 @@ def require_later_rules(topology: cluster_pb2.TopologyResponse) -> None:
 
 
 def explained(error: RingholdError, request: Message) -> RingholdError:
-    """Names the cause if a node of release 8549a2d has refused a part that it lacks. Returns other errors."""
+    """Names the cause if an earlier release or the transport has refused the request. Returns other errors."""
     if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
     if error.reason == Reason.UNIMPLEMENTED and isinstance(request, PatchFirstRequest | DeleteByCriteriaRequest):
         method = "patch_first" if isinstance(request, PatchFirstRequest) else "the delete of a query"
         return _needs_level(method, QUERY_ACTIONS_LEVEL)
     if any(each in error.message for each in LARGE_TRANSACTION_REFUSALS):
-        return _needs_level("a transaction with more than 96 reads and writes", LARGE_TRANSACTIONS_LEVEL)
+        advice = f"more need feature level {LARGE_TRANSACTIONS_LEVEL}: {HOW_TO_UPGRADE}"
+        return error_for(error.reason, f"{error.message}; {advice}", error.details)
+    if error.reason == Reason.MESSAGE_TOO_LARGE:
+        return with_transaction_limit(error, request)
     is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
     is_of_operand = error.reason == Reason.CONDITION_INVALID and "false, null or a number" in error.message
     if is_unknown_method or is_of_operand or has_refused_filter(error, request):
@@ -123,6 +128,15 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
         return error
     message = f"{needing} feature level {SELECTION_LEVEL}, and this node runs an earlier release: {HOW_TO_UPGRADE}"
     return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(SELECTION_LEVEL), "feature_level": "1"})
+
+
+def with_transaction_limit(error: RingholdError, request: Message) -> RingholdError:
+    """The transport refuses a very large transaction before a node can name the lower limit that applies to it."""
+    has_writes = isinstance(request, kv_pb2.TransactRequest) or getattr(request, "own_writes", None)
+    size, limit = request.ByteSize(), Limits().batch_bytes_max
+    if not has_writes or size <= limit:  # then the response may have been too large, after a commit
+        return error
+    return too_many_bytes(Reason.MESSAGE_TOO_LARGE, size, limit, is_default=True)
 
 
 def _needs_level(part: str, level: int) -> RingholdError:

@@ -11,6 +11,7 @@ from itertools import starmap
 from types import CoroutineType
 from typing import Any, TypeAlias
 
+from ....ring.feature_levels import REREAD_VALIDATION_LEVEL
 from ..._internal.arguments import check_seconds
 from ..._internal.wire.read_tokens import (
     check_reads_together,
@@ -20,11 +21,12 @@ from ..._internal.wire.read_tokens import (
     is_in_shard,
     key_of_shard,
 )
-from ..._internal.wire.transactions import check_operation_counts
+from ..._internal.wire.transactions import check_operation_counts, is_size_enabled, size_not_enabled
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
+from .routing import Routing
 from .wire import indexes_of
 
 Records: TypeAlias = Mapping[bytes, Record | None]
@@ -38,7 +40,7 @@ FETCHED_BYTES_MAX = 256 * KIB
 class ReadSet:
     """The records that a run has `read`, and its `writes`. It reads from `snapshot`, which is of one instant, first."""
 
-    def __init__(self, snapshot: Records) -> None:
+    def __init__(self, snapshot: Records, routing: Routing) -> None:
         self.read: dict[bytes, Record | None] = {}
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
         self.before_commit: dict[Callable[[], Any], None] = {}
@@ -46,6 +48,8 @@ class ReadSet:
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """With asyncio, the key of each call of `patch` and `increment`, which gets into `writes` only at its end."""
         self.has_ended = False
+        self.needs_higher_level = False
+        """Whether a read or write was refused because of the feature level that the client knows."""
         self.lock = threading.RLock()
         """For a function with threads. Never held during I/O or the program's code, which may wait for a thread."""
         self._key_locks: dict[bytes, threading.RLock] = {}
@@ -54,6 +58,8 @@ class ReadSet:
         self._found: dict[bytes, Record] = {}
         """The results of the queries, whose tokens cover their versions."""
         self._snapshot = snapshot
+        self._routing = routing
+        self._reads_during_restores = routing.reads_during_restores
 
     def close(self) -> None:
         with self.lock:
@@ -188,11 +194,20 @@ class ReadSet:
     def has_queries(self) -> bool:
         return bool(self._queries)
 
+    @property
+    def can_be_reread(self) -> bool:
+        """Whether equal versions in two reads prove that a record was unchanged in between."""
+        if self._snapshot or self._routing.feature_level < REREAD_VALIDATION_LEVEL:
+            return False  # such reads do not report a restore
+        return self._routing.reads_during_restores == self._reads_during_restores
+
     def split_for_validation(self) -> tuple[list[bytes], list[bytes]]:
         """The keys to compare at a single moment, together with the queries, and the keys to read again afterwards.
 
         A missing key may be created and deleted between two reads. A key in the queried shard is cheaper to compare.
         """
+        if not self.can_be_reread:
+            return list(self.read), []
         tags = {each.hash_tag for each in self._queries.values()}
         compared: list[bytes] = []
         reread: list[bytes] = []
@@ -215,7 +230,14 @@ class ReadSet:
 
     def _check_room(self, *, reads: int = 0, writes: int = 0) -> None:
         self.check_open()
-        check_operation_counts(reads=self.count + reads, writes=len(self.writes) + writes)
+        reads += self.count
+        writes += len(self.writes)
+        level = self._routing.feature_level
+        # A function may catch this and commit what it has so far. While the level is unknown, the gateway checks.
+        if level and not is_size_enabled(reads + writes, level):
+            self.needs_higher_level = True
+            raise size_not_enabled(reads + writes)
+        check_operation_counts(reads=reads, writes=writes)
 
 
 def version_of(record: Record | None) -> int:

@@ -111,6 +111,8 @@ class Routing:
         self.cluster_id = ""
         self.feature_level = 0
         """The highest that a topology has named."""
+        self.reads_during_restores = 0
+        """The number of responses with `version_may_return`."""
         self.is_first_release = False
         """Whether the cluster runs release 21e0793. Its upgrade gives it another id."""
         self.metadata: Metadata = (*credentials, (CLIENT_RELEASE_KEY, __version__))

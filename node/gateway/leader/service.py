@@ -352,6 +352,7 @@ def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:
     rows = [row or b"" for row in answer.rows]
     term, log_time_ms, has_more = answer.term, answer.log_time_ms, len(rows) < len(keys)
     read = ReadReply(rows=rows, term=term, log_time_ms=log_time_ms, behind_ms=answer.behind_ms, has_more=has_more)
+    read.versions_may_return = answer.versions_may_return
     return Reply(read=read)
 
 

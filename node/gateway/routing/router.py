@@ -160,7 +160,7 @@ class Router:
                 reply = await self.request(leader, group, request, attempts.timeout_s(), deadline)
                 answer, rows = reply.read, rows_in(reply, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
-                return ReadAnswer(rows, answer.term, answer.log_time_ms)
+                return ReadAnswer(rows, answer.term, answer.log_time_ms, versions_may_return=answer.versions_may_return)
             except (*UNANSWERED, Unavailable, KeysLocked) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
             finally:

@@ -11,16 +11,18 @@ from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard, reads_in
 from ....api._internal.wire.status import to_operation_error
 from ....api._internal.wire.transactions import (
-    SMALL_TRANSACTION_OPERATIONS_MAX,
     TRANSACTION_OPERATIONS_MAX,
     check_operation_counts,
+    is_size_enabled,
+    size_not_enabled,
     too_many,
+    too_many_bytes,
 )
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
-from ....api.limits import Limits, too_large
+from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import FILTERS_LEVEL, LARGE_TRANSACTIONS_LEVEL, VALUES_LEVEL
+from ....ring.feature_levels import FILTERS_LEVEL, VALUES_LEVEL
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.levels import not_enabled
@@ -108,11 +110,9 @@ def check_operands_enabled(request: kv_pb2.TransactRequest, feature_level: int) 
 
 
 def check_size_enabled(operation_count: int, feature_level: int) -> None:
-    """Raises Unsupported while some node may refuse the steps of a transaction for their size."""
-    if feature_level < LARGE_TRANSACTIONS_LEVEL and operation_count > SMALL_TRANSACTION_OPERATIONS_MAX:
-        error = not_enabled(LARGE_TRANSACTIONS_LEVEL, feature_level)
-        size = f"the transaction has {operation_count:,} reads and writes, more than {SMALL_TRANSACTION_OPERATIONS_MAX}"
-        raise error_for(error.reason, f"{size}; {error.message}", error.details)
+    """Raises InvalidRequest while some node may refuse the steps of a transaction for their size."""
+    if not is_size_enabled(operation_count, feature_level):
+        raise size_not_enabled(operation_count)
 
 
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
@@ -126,7 +126,7 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
     reads = len(request.when) + sum([each.HasField("get") for each in operations])
     check_operation_counts(reads=reads, writes=count - reads)
     if (size := request.ByteSize()) > limits.batch_bytes_max:
-        raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
+        raise too_many_bytes(Reason.TRANSACTION_INVALID, size, limits.batch_bytes_max)
     edits = [each.patch.edits for each in operations if each.HasField("patch")]
     if sum(work_to_check(each.fields, len(each.forms)) for each in edits) > EDITS_WORK_MAX:
         message = "the patches of the transaction have too many edits, or too large filters, together"

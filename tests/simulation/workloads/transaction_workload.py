@@ -12,6 +12,7 @@ from itertools import count
 from typing import Any
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
+from ringhold.api._internal.wire.transactions import is_size_enabled
 from ringhold.api.client._async.read_validation import validate_reads
 from ringhold.api.client._async.transact import AsyncTransaction
 from ringhold.api.client._core.calls import Call
@@ -36,6 +37,8 @@ LIST_PREFIX = b"list/"
 ACTIVE_LISTS = 5
 APPENDS_PER_LIST = 16
 """Then another list takes its place, so that reads stay small."""
+LARGE_READS = 160
+"""Enough for positions that take two bytes. The keys repeat, which keeps such a transaction cheap."""
 
 NUMBERS = tuple(b"account/%d" % number for number in range(4))
 DOCUMENTS = tuple(b"json/%d" % number for number in range(3))
@@ -85,7 +88,7 @@ class FunctionReader:
     """One run of a read-only transaction function, with the real validation over a simulated client."""
 
     def __init__(self, client: TransactionClient) -> None:
-        self.reads = ReadSet({})
+        self.reads = ReadSet({}, client._core.routing)
         self.invoked = client._now
         self._client = client
 
@@ -94,7 +97,7 @@ class FunctionReader:
 
     async def validate(self) -> Records | None:
         client = self._client
-        return await validate_reads(self, self.reads, client._core.routing.feature_level, client._settings.timeout_s)
+        return await validate_reads(self, self.reads, client._settings.timeout_s)
 
     async def get(self, key: bytes) -> Record | None:
         client = self._client
@@ -167,7 +170,7 @@ class ListClient(TransactionClient):
         rng, keys, chance = self._rng, self._lists.active(), self._rng.random()
         some = rng.sample(keys, rng.randint(2, 3))
         if chance < 0.25:
-            await self.append([*some, *some[: rng.randint(0, 1)]], rng.sample(keys, rng.randint(0, 2)))
+            await self.append([*some, *some[: rng.randint(0, 1)]], self._draw_reads(keys, is_large=chance < 0.02))
         elif chance < 0.40:  # write skew, and lost updates
             records = await self.read(some)
             await self.append_if_unchanged(records, rng.sample(keys if rng.random() < 0.3 else some, rng.randint(1, 2)))
@@ -187,6 +190,12 @@ class ListClient(TransactionClient):
                 await self.get(key)
         else:
             await rng.choice([self.retry, self.resolve])(rng.choice(self._sent[-4:]))
+
+    def _draw_reads(self, keys: Sequence[bytes], *, is_large: bool) -> list[bytes]:
+        if is_large and is_size_enabled(LARGE_READS, self._core.routing.feature_level):
+            self._trace.count("large transaction")
+            return self._rng.choices(keys, k=LARGE_READS)
+        return self._rng.sample(keys, self._rng.randint(0, 2))
 
     async def get(self, key: bytes) -> Record | None:
         invoked, record = self._now, None

@@ -95,7 +95,7 @@ async def test_a_retry_returns_the_first_outcome() -> None:
     [
         ({}, "no comparison and no operation"),
         ({"then": [GET_A] * 500, "otherwise": [GET_A] * 501}, "this one has 1,001"),
-        ({"then": [{"set": {"key": A, "value": bytes(MIB)}}] * 3}, "the transaction has 31"),
+        ({"then": [{"set": {"key": A, "value": bytes(MIB)}}] * 3}, "the transaction has 3,1"),
         ({"then": [{}]}, "is empty"),
         ({"then": [{"get": {}}]}, "the key is empty"),
         ({"when": [{"key": A}]}, "a condition is"),

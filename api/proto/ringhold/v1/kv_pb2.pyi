@@ -131,7 +131,7 @@ class GetRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("value", "version", "create_version", "indexes", "header", "ttl_ms", "last_ticket")
+    __slots__ = ("value", "version", "create_version", "indexes", "header", "ttl_ms", "last_ticket", "version_may_return")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CREATE_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +139,7 @@ class GetResponse(_message.Message):
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     LAST_TICKET_FIELD_NUMBER: _ClassVar[int]
+    VERSION_MAY_RETURN_FIELD_NUMBER: _ClassVar[int]
     value: bytes
     version: int
     create_version: int
@@ -146,7 +147,8 @@ class GetResponse(_message.Message):
     header: Header
     ttl_ms: int
     last_ticket: int
-    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., last_ticket: _Optional[int] = ...) -> None: ...
+    version_may_return: bool
+    def __init__(self, value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexEntry, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., ttl_ms: _Optional[int] = ..., last_ticket: _Optional[int] = ..., version_may_return: bool = ...) -> None: ...
 
 class Condition(_message.Message):
     __slots__ = ("absent", "present", "version", "wrapped")

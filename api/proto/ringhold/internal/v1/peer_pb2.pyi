@@ -416,18 +416,20 @@ class ReadRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., keys: _Optional[_Iterable[bytes]] = ..., stale: bool = ..., bytes_max: _Optional[int] = ...) -> None: ...
 
 class ReadReply(_message.Message):
-    __slots__ = ("rows", "term", "log_time_ms", "behind_ms", "has_more")
+    __slots__ = ("rows", "term", "log_time_ms", "behind_ms", "has_more", "versions_may_return")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_MAY_RETURN_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     term: int
     log_time_ms: int
     behind_ms: int
     has_more: bool
-    def __init__(self, rows: _Optional[_Iterable[bytes]] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., behind_ms: _Optional[int] = ..., has_more: bool = ...) -> None: ...
+    versions_may_return: bool
+    def __init__(self, rows: _Optional[_Iterable[bytes]] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., behind_ms: _Optional[int] = ..., has_more: bool = ..., versions_may_return: bool = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
     __slots__ = ("groups", "commands", "in_order")
