@@ -86,7 +86,7 @@ class PlacementService:
             reserved_bytes=reserve.reserved_bytes,
             begun_groups=copied + running,
             engine=self._replica_set.engine.name,
-            engine_bytes=self._replica_set.sizes.engine_bytes(),
+            engine_bytes=self._replica_set.sizes.recent_engine_bytes(),
         )
 
     def change_replicas(self, request: ChangeReplicasRequest) -> ChangeReplicasReply:

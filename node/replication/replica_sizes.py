@@ -52,6 +52,9 @@ EXPIRY_S = 600.0
 FILE_RATIO_S = 1.0
 """How long the ratio of real to uncompressed size is cached. Each snapshot chunk needs it, and it lists all files."""
 
+REPORTED_BYTES_S = 10.0
+"""How long the engine's size is cached for placement reports, of which a node sends several per second during moves."""
+
 OUTCOME_BYTES = 80
 """The usual row of an outcome or a decision. The state has the size only of those outcomes that have an owner."""
 
@@ -121,6 +124,8 @@ class ReplicaSizes:
         self._is_wanted = asyncio.Event()
         self._file_ratio = 1.0
         self._file_ratio_at = -inf
+        self._reported_bytes = 0
+        self._reported_bytes_at = -inf
 
     def disk_bytes(self, group: int) -> int:
         """The uncompressed size; 0 without a healthy replica. Asks `run` for a new sample if one is due."""
@@ -143,6 +148,13 @@ class ReplicaSizes:
     def engine_bytes(self) -> int:
         """The used size of the engine's files. Accesses the file system."""
         return max(0, self._engine.stats().disk_bytes - self._engine.reusable_bytes())
+
+    def recent_engine_bytes(self) -> int:
+        """`engine_bytes`, at most `REPORTED_BYTES_S` old."""
+        if self._clock.now() - self._reported_bytes_at >= REPORTED_BYTES_S:
+            self._reported_bytes = self.engine_bytes()
+            self._reported_bytes_at = self._clock.now()
+        return self._reported_bytes
 
     def _measure_file_ratio(self) -> None:
         uncompressed_bytes = 0

@@ -138,6 +138,7 @@ def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pyte
         assert not await problems(cluster)
 
     monkeypatch.setattr("ringhold.node.rebalance.healing_forecast.INTERVAL_S", 0.5)
+    monkeypatch.setattr("ringhold.node.replication.replica_sizes.REPORTED_BYTES_S", 0.5)
     run_without_faults(scenario)
 
 

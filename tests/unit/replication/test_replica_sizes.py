@@ -1,5 +1,6 @@
 """The estimate of a replica's size, compared with the files of real engines."""
 
+import asyncio
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
@@ -9,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.replication.replica_sizes import SAMPLED_RANGES_MAX, RecordSample, ReplicaSizes
+from ringhold.node.replication.replica_sizes import REPORTED_BYTES_S, SAMPLED_RANGES_MAX, RecordSample, ReplicaSizes
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.statemachine.encoding import ROW, ROW_HEAD_BYTES, encode_content
 from ringhold.node.statemachine.records import record_bytes
@@ -76,6 +77,19 @@ def test_replicas_divide_the_compressed_files_by_their_sizes(tmp_path: Path) -> 
         sizes = ReplicaSizes(engine=engine, state_machines=machines, clock=BootClock())
         assert sizes.file_share(2).bytes == pytest.approx(0.75 * engine.stats().disk_bytes, rel=0.05)
         assert sizes.file_share(2).bytes < sizes.disk_bytes(2) / 4
+
+
+@pytest.mark.long
+def test_unflushed_rows_count_and_reports_list_the_files_rarely(tmp_path: Path) -> None:
+    now = 0.0
+    with closing(open_engine("rocksdb", tmp_path)) as engine:
+        sizes = ReplicaSizes(engine=engine, state_machines={}, clock=SimpleNamespace(now=lambda: now))
+        empty_bytes = sizes.recent_engine_bytes()
+        engine.write(WriteBatch({row_key(1, b"key"): Random(0).randbytes(100_000)}))
+        asyncio.run(engine.sync())
+        assert sizes.recent_engine_bytes() == empty_bytes
+        now += REPORTED_BYTES_S
+        assert sizes.recent_engine_bytes() >= empty_bytes + 100_000
 
 
 def test_a_sample_reads_a_small_part_of_the_rows_and_weighs_each_prefix() -> None:
