@@ -9,7 +9,7 @@ from ...api._internal.documents.edits import work_to_check
 from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api._internal.documents.relations import field_relates
 from ...api._internal.filters.parsing import Filter, parse_filter
-from ...api._internal.filters.patterns import PatternTooCostly
+from ...api._internal.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api._internal.slicing import Sliced
@@ -219,6 +219,7 @@ class PatchingRehearsal(Rehearsal):
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._filter_cost = Cost()
+        self._pattern_budget = PatternBudget(RECORD_WORK_MAX)
         self._unique_names: PrefixTable[bytes] | None = None
         self._long_list_values = 0
         self._additions: list[Addition] = []
@@ -334,12 +335,15 @@ class PatchingRehearsal(Rehearsal):
         return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
-        """Raises TooMuchWork, but not for a first record that the filter has found: it can also delete or patch it."""
+        """Raises TooMuchWork. For the first record, only a pattern that takes seconds can cause that."""
         if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
+        steps = wanted.matches_sliced(value)
+        if wanted.has_pattern:
+            steps = self._pattern_budget.limited(steps)
         try:
-            return (yield from self._filter_cost.counting(wanted.matches_sliced(value)))
-        except PatternTooCostly as error:  # it has grown since the record was found
+            return (yield from self._filter_cost.counting(steps))
+        except PatternTooCostly as error:
             raise TooMuchWork from error
 
 

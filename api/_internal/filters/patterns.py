@@ -1,7 +1,7 @@
 """The regular expressions of a filter, and their limits.
 
-A result can depend on a node's Unicode version, so only one node may decide it. Neither a refusal nor the counted work
-depends on what is cached.
+A result can depend on a node's Unicode version, so only one node may decide it. Neither a query's refusal nor the
+counted work depends on what is cached.
 """
 
 from collections.abc import Callable, Collection
@@ -95,7 +95,7 @@ def _cache_slot(_text: str, _options: str) -> _CacheSlot:
 def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> Pattern:
     """`others` are those that the filter has already. Raises BadPattern."""
     if unknown := set(options) - set("imsux"):
-        raise BadPattern(f"there is no option {min(unknown)!a}: use i, m, s and x")
+        raise BadPattern(f"there is no option {min(unknown)!r}: use i, m, s and x")
     for other in others:
         if (other.text, other.options) == (text, options):
             return other
@@ -105,6 +105,30 @@ def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> 
     size = len(program.instructions)
     check_size(size + sum(each.size for each in others))
     return Pattern(text, options, program.prefix, program.is_prefix, program.required, program.required_lower, size)
+
+
+class PatternBudget:
+    """Limits all work that extends automata, for searches that other requests must wait for.
+
+    Unlike `within_work_limit`, it also counts work that a cache may save.
+    """
+
+    def __init__(self, work_max: int) -> None:
+        self._work_left = work_max
+
+    def limited(self, steps: Sliced[bool]) -> Sliced[bool]:
+        """Runs the test of a filter. Raises PatternTooCostly."""
+        while self._work_left >= 0:
+            try:
+                work = next(steps)
+            except StopIteration as end:
+                return bool(end.value)
+            if work is _CLOCK_CHECK:
+                self._work_left -= WORK_PER_STEP
+            elif type(work) is LimitedWork:
+                self._work_left -= work
+            yield work
+        raise too_costly()
 
 
 def within_work_limit(test: Callable[[Any], Sliced[bool]], document: Any) -> Sliced[bool]:

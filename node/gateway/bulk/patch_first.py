@@ -21,7 +21,6 @@ from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstR
 from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology
-from ...runtime.slices import with_pauses
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import (
@@ -38,6 +37,7 @@ from ..anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from ..mutations import checked_ttl, refusal_of, requested_edits
 from ..outcomes import applied_outcome
 from ..queries.planning.criteria_planning import check_criteria
+from ..queries.planning.request_filters import filter_in_time
 from ..records import fill_record, header_of, unreadable
 from ..submitter import Submitter
 from ..transactions.plans import group_of_key
@@ -181,7 +181,7 @@ class FirstPatches:
                 version = found_version
                 while (rival := self._rivals.after(key, version)) is not None:
                     await self._wait_for(rival, call.deadline)
-                    is_gone = rival.version > version and not await with_pauses(call.wanted.matches_sliced(rival.value))
+                    is_gone = rival.version > version and not await self._still_matches(call, rival)
                     if is_gone or call.request.order_by or not rival.version:
                         break
                     version = max(version, rival.version)
@@ -191,6 +191,9 @@ class FirstPatches:
                     break  # it may have another place now, or be changed through another gateway
             candidates = await self._first_matches(call)
         return None
+
+    async def _still_matches(self, call: FirstCall, rival: Attempt) -> bool:
+        return await filter_in_time(call.wanted.matches_sliced(rival.value), call.deadline - self._router.clock.now())
 
     async def _wait_for(self, rival: Attempt, deadline: float) -> None:
         """Raises Overloaded."""

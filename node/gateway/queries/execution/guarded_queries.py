@@ -53,6 +53,7 @@ from ..planning.criteria_planning import Preferences, QueryPlan
 from ..planning.index_choice import Order, is_sorted_by, parse_order
 from ..planning.partitions import Reading
 from ..planning.planner import Planner
+from ..planning.request_filters import filter_in_time
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort
 from .coverage import Coverage
@@ -124,7 +125,8 @@ class Examination:
             if source.index:  # the entries of other shards, and the few that were read beyond the page
                 self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
                 self.examined += skipped
-            await with_pauses(self._examine(page.matches), pause=next_idle_slice)
+            timeout_s = asked.deadline - coverage.router.clock.now()
+            await filter_in_time(self._examine(page.matches), timeout_s, next_idle_slice)
             if self.share > share_max:
                 return False
             if self._ended_at is not None or not page.more or page.resume is None:
@@ -218,7 +220,7 @@ class GuardedQueries:
             response.explanation.SetInParent()
             response.explanation.index = planned.plan.index_name if read.index else ""
         steps = results_of(asked, planned, examination.matches, is_in_order=is_in_order)
-        matches = await with_pauses(steps, pause=next_idle_slice)
+        matches = await filter_in_time(steps, asked.deadline - self._coverage.router.clock.now(), next_idle_slice)
         if request.count_only:
             response.count = len(matches)
             return response

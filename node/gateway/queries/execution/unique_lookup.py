@@ -23,6 +23,7 @@ from ....peers.exchange import RequestLost
 from ....reading.queries import RowsDamaged, meets, projected
 from ....replication.pending import NotLeader, keys_locked
 from ....runtime.slices import with_pauses
+from ....statemachine.encoding import value_in_row
 from ....statemachine.query_spec import QuerySpec
 from ....storage.keyspace import END, Bounds, escape, leading_fields
 from ...leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
@@ -30,7 +31,7 @@ from ...records import unreadable
 from ...transactions.claims import group_of_claim
 from ..planning.partitions import Reading
 from ..planning.plans import Plan, probe_of
-from ..planning.request_filters import row_matches
+from ..planning.request_filters import filter_in_time
 from .coverage import Coverage, GatheredPage
 from .explanations import explain_gathering, explained
 from .pipeline_types import Asking, Found, Selection
@@ -64,7 +65,7 @@ class UniqueLookups:
         began_at = self._router.clock.now()
         if (holder := await self.holder_of(value, selection, asking)) is None:
             return None
-        row = await self.as_match(holder.key, holder.row, spec) if holder.key else None
+        row = await self.as_match(holder.key, holder.row, spec, asking.deadline) if holder.key else None
         matches = [] if row is None else [(value + holder.key, row)]
         found = Found(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
         if asking.explains:
@@ -90,7 +91,7 @@ class UniqueLookups:
         group = group_of_claim(lookup.entry, asking.topology.partitions)
         return await self._holder(group, lookup, names, plan, asking.deadline)
 
-    async def as_match(self, key: bytes, row: bytes, spec: QuerySpec) -> bytes | None:
+    async def as_match(self, key: bytes, row: bytes, spec: QuerySpec, deadline: float) -> bytes | None:
         """The row cut to the chosen fields. None unless the record passes the test."""
         test, result = spec.test, spec.result
         try:
@@ -100,8 +101,10 @@ class UniqueLookups:
             raise unreadable("the record", error) from error
         needs_memory = (test.filter is not None or result.fields) and has_many_values(row)
         async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if test.filter is not None and not await row_matches(test.filter, key, row):
-                return None
+            if test.filter is not None:
+                steps = test.filter.matches_sliced(value_in_row(row), key)
+                if not await filter_in_time(steps, deadline - self._router.clock.now()):
+                    return None
             if result.fields and result.with_records:
                 ((_, row),) = await with_pauses(projected([(key, row)], result.fields))
         return row

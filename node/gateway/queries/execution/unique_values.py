@@ -162,7 +162,7 @@ class Settling:
         holder = await self._lookups.holder_of(value, self._selection, self._asking)
         row = None
         if holder is not None and holder.key:
-            row = await self._lookups.as_match(holder.key, holder.row, self._spec)
+            row = await self._lookups.as_match(holder.key, holder.row, self._spec, self._asking.deadline)
             draft.replace(holder.key, row)
         if row is None:
             draft.vacant.add(value)
@@ -172,4 +172,4 @@ class Settling:
         for key in keys:
             group = group_of_key(key, self._asking.topology.partitions)
             (row,) = (await self._router.read(group, (key,), self._asking.deadline)).rows
-            draft.replace(key, row and await self._lookups.as_match(key, row, self._spec))
+            draft.replace(key, row and await self._lookups.as_match(key, row, self._spec, self._asking.deadline))

@@ -4,14 +4,17 @@ Version 0.2.0 would ignore the field `filter`. A filtered request therefore uses
 version rejects, and gateways pass filters to leaders only from feature level 3.
 """
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
 
 from .....api._internal.filters.parsing import Filter, parse_filter
+from .....api._internal.slicing import Result, Sliced
 from .....api._internal.wire.filtered import Filterable
+from .....api.errors import Reason, error_for
 from .....ring.feature_levels import FILTERS_LEVEL
 from .....ring.topology import Topology
+from ....runtime.event_loop import next_slice
 from ....runtime.slices import with_pauses
-from ....statemachine.encoding import value_in_row
 from ....statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 
 
@@ -34,6 +37,11 @@ def filter_identity(wanted: Filter | None) -> list[Sequence[bytes]]:
     return [] if wanted is None else [(b"filter", wanted.identity.encode())]
 
 
-async def row_matches(wanted: Filter, key: bytes, row: bytes) -> bool:
-    """Tests one record that the gateway has read, with pauses (P8)."""
-    return await with_pauses(wanted.matches_sliced(value_in_row(row), key))
+async def filter_in_time(
+    steps: Sliced[Result], timeout_s: float, pause: Callable[[], Awaitable[object]] = next_slice
+) -> Result:
+    """Tests records that the gateway has read, with pauses (P8). Raises TIMED_OUT: a pattern can take minutes."""
+    try:
+        return await with_pauses(steps, pause=pause, until=asyncio.get_running_loop().time() + timeout_s)
+    except TimeoutError as error:
+        raise error_for(Reason.TIMED_OUT, "the filter was not evaluated in time") from error
