@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import dataclass
 
 import pytest
 from releases.test_page_tokens import upgrade
@@ -14,6 +15,29 @@ WORD = {"name": re.compile(r"^\w+$")}
 KEYS = [b"%d" % each for each in range(8)]
 
 
+@dataclass
+class Person:
+    name: str
+    visits: int = 1
+
+
+def visits(query):
+    return query.aggregate({"visits": {"$sum": "visits"}})["visits"]
+
+
+def check_collection(client):
+    """At any level it finds what Python finds, without a warning. Returns the token after the first match."""
+    people = client.collection(Person, prefix="")
+    assert len(list(people.scan(filter=WORD))) == words(people).count() == len(KEYS)
+    assert visits(words(people)) == len(KEYS)
+    others = people.query({"name": {"$not": WORD["name"]}}, allow_scan=True)
+    assert not visits(others)
+    assert others.count() == others.delete() == 0
+    page = words(people, limit=1)
+    assert len(list(page)) == 1
+    return page.next_page_token
+
+
 def words(client, **options):
     return client.query(WORD, allow_scan=True, **options)
 
@@ -24,7 +48,9 @@ def test_a_pattern_warns_before_the_upgrade_and_its_token_survives(tmp_path):
     old.release = FORMAT_5
     with running_nodes(nodes):
         with Client([old.grpc], timeout=60) as client:
-            client.batch([Set(key, json.dumps({"name": "Zoë" if int(key) % 2 else "Ann"})) for key in KEYS])
+            client.batch(
+                [Set(key, json.dumps({"name": "Zoë" if int(key) % 2 else "Ann", "visits": 1})) for key in KEYS]
+            )
         with Client([old.grpc], timeout=60) as client:
             for delete in (words(client).delete, lambda: client.delete_range(prefix="", filter=WORD)):
                 with pytest.raises(UserWarning, match="read as PCRE"):  # in tests, a warning is an error
@@ -35,8 +61,11 @@ def test_a_pattern_warns_before_the_upgrade_and_its_token_survives(tmp_path):
             with pytest.warns(UserWarning, match="read as PCRE"):
                 assert [each.key for each in page] == KEYS[:1]
             assert client.query({"name": re.compile("Z..$")}, allow_scan=True).count() == 4
+            token = check_collection(client)
             upgrade(old)
             client.admin.change(RaiseFeatureLevel())
         with Client([old.grpc], timeout=60) as client:
             assert [each.key for each in words(client, page_token=page.next_page_token)] == KEYS[1:]
+            assert len(list(words(client.collection(Person, prefix=""), page_token=token))) == len(KEYS) - 1
+            check_collection(client)
             assert words(client).patch({"seen": True}) == len(KEYS)

@@ -516,7 +516,7 @@ def _unknown(name: str, known: tuple[str, ...]) -> InvalidRequest:
 
 
 def _shown(text: str) -> str:
-    return ascii(text[:40])
+    return repr(text[:40])
 
 
 def _too_large() -> InvalidRequest:

@@ -245,7 +245,7 @@ class _Parser:
                 remaining.pop()
                 end = remaining.pop()
                 if _is_class(end) or (high := _character(end)) < low:
-                    raise BadPattern(rf"{text + '-' + end!a} is not a range: write \- for a hyphen")
+                    raise BadPattern(rf"{text + '-' + end!r} is not a range: write \- for a hyphen")
             ranges.append((low, high))
         self._item(CharacterSet(tuple(ranges), tuple(classes), inner.startswith("^"), "i" in self._group.options))
 
@@ -262,7 +262,7 @@ class _Parser:
         if len(self._properties) > PROPERTIES_MAX:
             raise BadPattern(f"a pattern names at most {PROPERTIES_MAX} Unicode categories and scripts")
         if (test := property_test(name.removeprefix("^"))) is None:
-            raise BadPattern(f"{name!a} is neither a Unicode category such as Lu, nor a script such as Greek")
+            raise BadPattern(f"{name!r} is neither a Unicode category such as Lu, nor a script such as Greek")
         return test, text[1].isupper() != name.startswith("^")
 
     def _literal(self, character: str) -> None:
@@ -398,4 +398,4 @@ def _why_unknown(text: str) -> str:
         return "a [ is not closed"
     if text == "\\":
         return "it ends in a backslash"
-    return f"the group {text!a} is not known here: backreferences, recursion and conditions have no bound on their time"
+    return f"the group {text!r} is not known here: backreferences, recursion and conditions have no bound on their time"

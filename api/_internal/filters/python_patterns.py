@@ -3,6 +3,7 @@ r"""Writes a compiled pattern into a filter, so that it selects the strings that
 Python and PCRE read most patterns alike. Any other, such as one with `\w`, starts with the marker of its dialect.
 """
 
+import json
 import re
 from enum import Enum, auto
 from functools import lru_cache
@@ -11,7 +12,11 @@ from typing import Any
 from .pattern_characters import VARIANTS_OF_ASCII, Assertion, Dialect
 from .pattern_syntax import NOT_EMPTY, BadPattern, parse_program
 
-UNUSUAL_TEXT = {"$regex": r"[^\t\n\r -~]|\n\z|\A\z"}
+MISJUDGED_MARKER = "(?#misjudged)"
+MISJUDGED_TEXT = MISJUDGED_MARKER + r"\A\b\B"
+"""The strings that a collection must test itself: none, until `without_dialects` replaces this by `_UNUSUAL_TEXT`."""
+
+_UNUSUAL_TEXT = r"[^\t\n\r -~]|\n\z|\A\z"
 r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
 
 _OPTIONS = {"i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE, "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE}
@@ -66,7 +71,8 @@ def pattern_with_dialect(compiled: Any) -> dict[str, str]:
 
 def without_dialects(canonical_filter: str) -> str:
     """The filter as a client of version 0.4.0 writes it."""
-    return _MARKED.sub(r"\1", canonical_filter)
+    unmarked = _MARKED.sub(r"\1", canonical_filter)
+    return unmarked.replace(f'"$regex":{json.dumps(MISJUDGED_TEXT)}', f'"$regex":{json.dumps(_UNUSUAL_TEXT)}')
 
 
 def is_compiled(value: object) -> bool:

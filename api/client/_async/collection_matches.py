@@ -5,9 +5,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ....ring.feature_levels import VALUES_LEVEL
+from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
+from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields, without_directions
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
@@ -165,6 +166,7 @@ async def aggregate_in_nodes(
         if routing.feature_level < VALUES_LEVEL and await count(doubtful):
             return None
         if routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
+            text = without_dialects(text) if routing.feature_level < PYTHON_PATTERNS_LEVEL else text
             named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
             doubtful = None
         elif await count(text_of(wanted.written)) <= LOADED_CANDIDATES_MAX:

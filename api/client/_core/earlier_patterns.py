@@ -10,11 +10,15 @@ from ...proto.ringhold.v1 import kv_pb2
 from .earlier_nodes import HOW_TO_UPGRADE
 
 
-def remove_dialects(request: Message) -> bool:
-    """Makes the request what a client of version 0.4.0 sends. Returns whether that has changed it."""
+def _filter_holder(request: Message) -> Any:
     if isinstance(request, kv_pb2.DeleteMatchesRequest):
         request = request.query
-    holder: Any = getattr(request, "criteria", request)
+    return getattr(request, "criteria", request)
+
+
+def remove_dialects(request: Message) -> bool:
+    """Makes the request what a client of version 0.4.0 sends. Returns whether that has changed it."""
+    holder = _filter_holder(request)
     if "(?#" not in (text := getattr(holder, "filter", "")):
         return False
     from ..._internal.filters.python_patterns import without_dialects  # a program without filters starts faster
@@ -26,12 +30,15 @@ def remove_dialects(request: Message) -> bool:
 def fall_back_to_pcre(request: Message) -> None:
     """Warns and removes the dialect markers, so that a result does not depend on which node leads a partition."""
     may_have_filter = any(hasattr(request, name) for name in ("criteria", "filter", "query"))
-    if may_have_filter and remove_dialects(copy(request)):  # if the warning raises, a second call must warn again
-        from .program_warnings import warn_program
+    if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
+        return
+    from ..._internal.filters.python_patterns import MISJUDGED_MARKER
+    from .program_warnings import warn_program
 
+    if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
         warn_program(
             f"below feature level {PYTHON_PATTERNS_LEVEL}, this compiled pattern is read as PCRE and may select other "
             rf"records than `re` does (\w, \d, \s and \b are ASCII-only): {HOW_TO_UPGRADE}; "
             "or pass the pattern as a string in $regex to accept that"
         )
-        remove_dialects(request)
+    remove_dialects(request)

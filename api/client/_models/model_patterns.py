@@ -1,7 +1,8 @@
 """Regular expressions in the filter of a collection (P21).
 
-A string in `$regex` means what it means to the nodes, and a pattern of `re` what Python finds with it. That must also
-hold for nodes of version 0.4.0, so the pattern is sent as PCRE, and the client tests the strings where they differ.
+A string in `$regex` means what it means to the nodes, and a pattern of `re` what Python finds with it. Below feature
+level 5 the nodes read it as PCRE, so they must also return the strings where the two can differ. A new client doesn't
+know the level yet, so the filter has a placeholder for those strings, which _core/earlier_patterns.py fills in.
 """
 
 import re
@@ -11,12 +12,14 @@ from typing import Any
 
 from ..._internal.filters.evaluation import compiled
 from ..._internal.filters.parsing import COMPILED, ConditionParser, invalid_filter
-from ..._internal.filters.pattern_syntax import parse_program
+from ..._internal.filters.pattern_syntax import BadPattern, parse_program
+from ..._internal.filters.patterns import Pattern, parse_pattern
 from ..._internal.filters.python_patterns import (
-    UNUSUAL_TEXT,
+    MISJUDGED_TEXT,
     Difference,
     difference_from_pcre,
     is_compiled,
+    pattern_with_dialect,
     written_pattern,
 )
 from ..._internal.slicing import finished
@@ -29,7 +32,20 @@ class PythonPattern(dict[str, str]):
 
     def __init__(self, original: re.Pattern[Any]) -> None:
         super().__init__(written_pattern(original))
-        self.original = original
+        self._original = original
+        self._linear: Pattern | None = None
+        self.difference = difference_from_pcre(self["pattern"], self["options"])
+        marked = pattern_with_dialect(original)
+        try:
+            self._linear = parse_pattern(marked["pattern"], marked["options"])
+        except BadPattern:  # it may still be valid as PCRE, and then only `re` can test it
+            self.difference = Difference.ANY_TEXT
+        if self.difference is Difference.UNUSUAL_TEXTS:
+            self.update(marked)
+
+    def is_found_in(self, text: str) -> bool:
+        """Avoids `re`, whose backtracking can take quadratic or exponential time."""
+        return finished(self._linear.search(text)) if self._linear else bool(self._original.search(text))
 
 
 def with_written_patterns(given: Any) -> Any:
@@ -63,22 +79,21 @@ class FieldPattern:
         (self._pattern,) = parser.patterns
         holder = operators.get("$regex", operators)
         written = holder[COMPILED] if isinstance(holder, Mapping) else None
-        self._original = written.original if isinstance(written, PythonPattern) else None
-        if self._original and operators.get("$options"):
+        self._python = written if isinstance(written, PythonPattern) else None
+        if self._python and operators.get("$options"):
             raise invalid_filter("give the flags to re.compile, or the pattern as a string beside $options")
-        if self._original and "[:" in parse_program(self._pattern.text, self._pattern.options).escapes:
+        if self._python and "[:" in parse_program(self._pattern.text, self._pattern.options).escapes:
             raise invalid_filter("Python has no classes such as [:alpha:]: give the pattern as a string to $regex")
 
     def is_found_in(self, value: Any) -> bool:
         if not isinstance(value, str):
             return False
-        return bool(self._original.search(value)) if self._original else finished(self._test(value))
+        return self._python.is_found_in(value) if self._python else finished(self._test(value))
 
     def doubts(self) -> list[Written] | None:
         """Like `FieldDescriptor.doubts`, for the records in which the nodes may find something else than Python."""
-        if self._original is None:
+        if self._python is None or self._python.difference is Difference.NONE:
             return []
-        difference = difference_from_pcre(self._pattern.text, self._pattern.options)
-        if difference is Difference.ANY_TEXT:
+        if self._python.difference is Difference.ANY_TEXT:
             return None
-        return self._field.with_value(UNUSUAL_TEXT) if difference is Difference.UNUSUAL_TEXTS else []
+        return self._field.with_value({"$regex": MISJUDGED_TEXT})

@@ -15,6 +15,7 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
+from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
@@ -357,7 +358,7 @@ def checked_filter(given: Filter | None) -> Mapping[str, Any]:
 
 
 def is_in_doubt(doubts: list[Written] | None, stored: bytes) -> bool:
-    return doubts is None or any(parse_filter(text_of(each)).matches(stored) for each in doubts)
+    return doubts is None or any(parse_filter(without_dialects(text_of(each))).matches(stored) for each in doubts)
 
 
 def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None:

@@ -5,6 +5,7 @@ import random
 import re
 import sys
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.filters.pattern_characters import Dialect, case_variants, shorthand_test
 from ringhold.api._internal.filters.pattern_starts import folded
+from ringhold.api._internal.filters.python_patterns import without_dialects
 from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
 from ringhold.api.client._models.model_selections import ModelFilter
 
@@ -183,7 +185,22 @@ def test_the_nodes_decide_only_the_texts_in_which_they_find_what_python_finds(te
         record = json.dumps({"a": subject}).encode()
         is_found = bool(pattern.search(subject))
         assert holds(pattern, subject) == is_found
-        assert parse_filter(certain).matches(record) <= is_found <= parse_filter(wanted.sent).matches(record), subject
+        assert wanted.matches(SimpleNamespace(key=b"k", value=record)) == is_found
+        for sent in (str, without_dialects):
+            at_least, at_most = (parse_filter(sent(each)).matches(record) for each in (certain, wanted.sent))
+            assert at_least <= is_found <= at_most, subject
+
+
+def test_a_collection_neither_fetches_other_strings_nor_backtracks():
+    wanted = ModelFilter(model=Note, given={"a": re.compile("(?i)(é+)+ü")})
+    record = SimpleNamespace(key=b"k", value=json.dumps({"a": "é" * 100}).encode())
+    assert not parse_filter(wanted.sent).matches(record.value)
+    assert not wanted.matches(record)
+
+
+def test_an_error_escapes_only_unprintable_characters():
+    with pytest.raises(InvalidRequest, match=re.escape(r"'[ü-é]\x1b': 'ü-é' is not a range")):
+        holds({"$regex": "[ü-é]\x1b"}, "")
 
 
 @pytest.mark.parametrize(
