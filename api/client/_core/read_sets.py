@@ -59,6 +59,7 @@ class ReadSet:
         """The results of the queries, whose tokens cover their versions."""
         self._snapshot = snapshot
         self._routing = routing
+        self._level_at_start = routing.feature_level
         self._reads_during_restores = routing.reads_during_restores
 
     def close(self) -> None:
@@ -197,7 +198,7 @@ class ReadSet:
     @property
     def can_be_reread(self) -> bool:
         """Whether equal versions in two reads prove that a record was unchanged in between."""
-        if self._snapshot or self._routing.feature_level < REREAD_VALIDATION_LEVEL:
+        if self._snapshot or self._level_at_start < REREAD_VALIDATION_LEVEL:
             return False  # such reads do not report a restore
         return self._routing.reads_during_restores == self._reads_during_restores
 
