@@ -28,6 +28,7 @@ from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
+from ..._internal.program_warnings import warn_program
 from ...errors import (
     AccessDenied,
     ConditionNotMet,
@@ -43,7 +44,6 @@ from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import values_in
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
-from .._core.program_warnings import warn_program
 from .._core.query_pages import criteria_of, query_request
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._models.clock_gaps import warn_of_bound, warn_of_skipped

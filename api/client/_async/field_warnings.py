@@ -76,7 +76,7 @@ async def _warn_if_confirmed(
     selection: Selection, values: list[bytes], paths: list[Path], mistakes: "Callable[[RecordSample], Iterable[str]]"
 ) -> None:
     """A field may be rare, or belong to another kind of record, so it is searched for before a warning."""
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
     from .._core.record_samples import RecordSample
 
     sample = RecordSample(values)
@@ -96,7 +96,7 @@ def check_prefix(prefix: Text | None) -> None:
 
 async def check_watch(client: "AsyncClient", request: "WatchRequest") -> None:
     """A mistaken watch would just stay silent."""
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
 
     check_prefix(request.key or request.prefix)
     if request.key.endswith(b"/"):
@@ -144,7 +144,7 @@ async def check_fields(selection: Selection, fields: Iterable[str]) -> None:
 async def check_index_fields(client: "AsyncClient", index: DeclaredIndex) -> None:
     """For a new index. It gets entries even if no record has its later fields."""
     from ..._internal.indexes.sort_orders import notation_advice
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
 
     selection = Selection(client, None, index.prefix)
     fields = definition_of(index).fields
@@ -200,8 +200,8 @@ def _members(merge: object) -> Mapping[Any, object]:
 
 
 def _warn_of_hidden_fields(paths: Sequence[tuple[str, ...]], values: Iterable[bytes]) -> None:
+    from ..._internal.program_warnings import warn_program
     from .._core.hints import hides_nested_field
-    from .._core.program_warnings import warn_program
     from .._core.record_samples import RecordSample
 
     documents = RecordSample(values).documents
@@ -251,7 +251,7 @@ async def check_patch_by_filter(selection: Selection, merge: object) -> None:
     if not names:
         return
     from ..._internal.filters.parsing import filter_text
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
     from .._core.record_samples import RecordSample
 
     either = [{path_text(path): {"$exists": True}} for name in names for path in ([name], name.split("."))]

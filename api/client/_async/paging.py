@@ -63,8 +63,8 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
 def warn_of_moving_records(sender: AsyncSender) -> None:
     """For a count of several pages."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
+        from ..._internal.program_warnings import warn_program
         from .._core.hints import MOVING_RECORDS
-        from .._core.program_warnings import warn_program
 
         warn_program(MOVING_RECORDS)
 

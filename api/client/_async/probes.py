@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from ..._internal.program_warnings import warn_program
 from ...errors import RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from .._core.hints import PROBE_TIMEOUT_S
 from .._core.outside_calls import running
-from .._core.program_warnings import warn_program
 from .._models.model_indexes import ModelIndex
 from .._models.model_shards import CollectionKeys
 from .._models.models import ModelMismatch

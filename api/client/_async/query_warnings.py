@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
 async def explain_no_matches(client: "AsyncClient", where: Where | None) -> None:
     """Warns of a condition on a name that is no index. To the cluster, that is an index without entries."""
+    from ..._internal.program_warnings import warn_program
     from .._core.hints import PROBE_TIMEOUT_S
-    from .._core.program_warnings import warn_program
 
     for name in where or ():
         if sender_of(client).suspicions.take("condition", name) and await is_no_index(client, name, PROBE_TIMEOUT_S):
@@ -37,13 +37,8 @@ async def explain_no_matches(client: "AsyncClient", where: Where | None) -> None
 
 async def explain_no_entries(client: "AsyncClient", name: str, value: object, start: object, end: object) -> None:
     """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
-    from .._core.hints import (
-        TypedSelection,
-        is_number,
-        is_numeric_text,
-        values_by_field,
-        warn_program,
-    )
+    from ..._internal.program_warnings import warn_program
+    from .._core.hints import TypedSelection, is_number, is_numeric_text, values_by_field
 
     if not isinstance(value, TypedSelection):
         await explain_index_name(client, name, value)
@@ -61,8 +56,8 @@ async def explain_no_entries(client: "AsyncClient", name: str, value: object, st
 
 async def explain_index_name(client: "AsyncClient", name: str, value: object = None) -> None:
     """Warns if a name without entries resembles a declared index. Any other name may just have no entries yet."""
+    from ..._internal.program_warnings import warn_program
     from .._core.hints import PROBE_TIMEOUT_S
-    from .._core.program_warnings import warn_program
 
     suspicions = sender_of(client).suspicions
     if suspicions.knows_index(name) or not suspicions.take("index name", name):

@@ -49,7 +49,7 @@ async def warn_of_ignored_signs(client: "AsyncClient", index: DeclaredIndex) -> 
     """Warns if an index reads a field named "-x", although the records suggest that "x" descending is meant."""
     if index.rules >= SIGNED_RULES or not any(each.startswith("-") for each in index.fields):
         return
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
 
     sample = await sample_values(client, index.prefix)
     for path in (field.path for field in definition_of(index).fields):

@@ -8,11 +8,11 @@ from typing import Any, TypeAlias
 
 from ..._internal.arguments import Duration, check_int
 from ..._internal.documents.json_forms import token_text
+from ..._internal.program_warnings import warn_program
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import running
-from .._core.program_warnings import warn_program
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
 from ..operations import Set

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
+from ..._internal.program_warnings import warn_program
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -22,7 +23,6 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood, warn_if_built_empty
-from .._core.program_warnings import warn_program
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, misplacement
 from .._models.model_declarations import indexes_of_model

@@ -11,13 +11,13 @@ from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields, without_directions
+from ..._internal.program_warnings import warn_program
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.hints import MOVING_RECORDS
-from .._core.program_warnings import warn_program
 from .._models.model_filters import text_of
 from .._models.model_indexes import ModelIndex
 from .._models.model_selections import ModelFilter, joined

@@ -74,7 +74,7 @@ class Results(Iterator[Item]):
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
         if self._pages.is_unread_page:
-            from .._core.program_warnings import warn_program  # a program without warnings starts faster
+            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
             warn_program("next_page_token was read before the results, so it repeats this page: iterate first")
         return self._next_token()

@@ -64,8 +64,8 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
 def warn_of_moving_records(sender: Sender) -> None:
     """For a count of several pages."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
+        from ..._internal.program_warnings import warn_program
         from .._core.hints import MOVING_RECORDS
-        from .._core.program_warnings import warn_program
 
         warn_program(MOVING_RECORDS)
 

@@ -84,7 +84,7 @@ class StoredActions:
         explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
         record, warnings = self._sender.run(call)
         for message in warnings:
-            from .._core.program_warnings import warn_after_write  # a program without warnings starts faster
+            from ..._internal.program_warnings import warn_after_write  # a program without warnings starts faster
 
             warn_after_write(message)
         if record is None or self._decoded is None:

@@ -50,7 +50,7 @@ def warn_of_ignored_signs(client: "Client", index: DeclaredIndex) -> None:
     """Warns if an index reads a field named "-x", although the records suggest that "x" descending is meant."""
     if index.rules >= SIGNED_RULES or not any(each.startswith("-") for each in index.fields):
         return
-    from .._core.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
 
     sample = sample_values(client, index.prefix)
     for path in (field.path for field in definition_of(index).fields):

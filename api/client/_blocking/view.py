@@ -177,7 +177,7 @@ class View(Generic[Decoded]):
 
     def _encode(self, value: Decoded) -> bytes:
         if type(value) is Record:
-            from .._core.program_warnings import warn_program  # a program without warnings starts faster
+            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
             warn_program("the value is a whole Record, which is stored with its key and version: pass its `value`")
         return self.codec.encode(value)

@@ -8,11 +8,11 @@ import json
 from typing import Any
 
 from ....ring.feature_levels import FILTERS_LEVEL
+from ..._internal.program_warnings import warn_program
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import Effect, MutationCall, Result
 from .earlier_nodes import HOW_TO_UPGRADE
-from .program_warnings import warn_program
 from .routing import PartitionState
 
 DECIMAL = "$numberDecimal"

@@ -293,7 +293,7 @@ def empty_build_text(index: DeclaredIndex) -> str:
 
 def warn_if_built_empty(index: DeclaredIndex) -> None:
     if index.built_empty:
-        from .program_warnings import warn_program  # a program without warnings starts faster
+        from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
         warn_program(empty_build_text(index))
 
@@ -310,7 +310,7 @@ def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
 
 def warn_of_other_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
     if has_other_zones(index, wanted):
-        from .program_warnings import warn_program  # a program without warnings starts faster
+        from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
         warn_program(
             f"index {index.name!r} has other transitions of its zone than this machine's database, so it can be wrong "

@@ -224,7 +224,7 @@ def warn_of_escapes(request: Message) -> None:
     if isinstance(request, kv_pb2.TransactRequest):
         paths += [each.relation.field for each in request.when]
     if any(map(has_escaped_dot, paths)):
-        from .program_warnings import warn_program
+        from ..._internal.program_warnings import warn_program
 
         warn_program(f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}")
 

@@ -33,7 +33,7 @@ def fall_back_to_pcre(request: Message) -> None:
     if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
         return
     from ..._internal.filters.python_patterns import MISJUDGED_MARKER
-    from .program_warnings import warn_program
+    from ..._internal.program_warnings import warn_program
 
     if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
         warn_program(

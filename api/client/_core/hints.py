@@ -7,9 +7,9 @@ from decimal import Decimal
 from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault, to_bytes
+from ..._internal.program_warnings import warn_program
 from ...errors import format_key
 from ..operations import AnyOf, Between
-from .program_warnings import warn_program
 
 MOVING_RECORDS = (
     "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "

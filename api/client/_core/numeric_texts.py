@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from ..._internal.filters.conditions import And, Compare, Condition, OneOf, Or
 from ..._internal.filters.documents import FieldReader
 from ..._internal.indexes.index_fields import IndexField
+from ..._internal.program_warnings import warn_program
 from ..._internal.values.paths import Path, names_of, values_at
 from .hints import is_numeric_text
-from .program_warnings import warn_program
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation

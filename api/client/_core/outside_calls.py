@@ -93,7 +93,7 @@ def current_run() -> FunctionRun | None:
 
 
 def warn(message: str) -> None:
-    from .program_warnings import warn_program  # an application without warnings starts faster
+    from ..._internal.program_warnings import warn_program  # an application without warnings starts faster
 
     warn_program(message)
 

@@ -10,6 +10,7 @@ from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, to_bytes
 from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.sort_orders import order_fields
+from ..._internal.program_warnings import warn_program
 from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
@@ -19,7 +20,6 @@ from ..results import QueryExplanation
 from . import wire
 from .earlier_patterns import remove_dialects
 from .pages import Pages, encode_token
-from .program_warnings import warn_program
 
 OFFSET_MARK = b"\x00offset"
 """In place of a node's token, none of which begins so: the query has not yet skipped the offset that follows."""

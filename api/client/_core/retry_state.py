@@ -191,7 +191,7 @@ def is_drawn(request_id: bytes) -> bool:
 
 
 def warn_of_missing_anchor(when: str) -> None:
-    from .program_warnings import warn_program  # a program without warnings starts faster
+    from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
     warn_program(
         f"a request_id without an anchor does not keep another call from counting again {when}: give the request_id "

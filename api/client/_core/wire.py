@@ -248,7 +248,7 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
             raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
         if isinstance(paths, Mapping) and any(each == 0 and name != "_id" for name, each in paths.items()):
-            from .program_warnings import warn_program  # a program without warnings starts faster
+            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
 
             warn_program("fields cannot exclude a field, so those marked with 0 are returned: list the ones you need")
         query.fields.extend([check_str("a path in fields", path) for path in paths])

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.time_zones import TimeZone
-from .._core.program_warnings import warn_program
+from ..._internal.program_warnings import warn_program
 
 DAYS_CACHED_MAX = 4_096
 

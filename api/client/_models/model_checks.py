@@ -15,9 +15,9 @@ from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
-from .._core.program_warnings import warn_program
 from ..results import Record
 from .clock_gaps import gap_at
 from .model_conditions import ObjectTests, decoded_filter

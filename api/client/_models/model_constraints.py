@@ -95,7 +95,7 @@ def _of_table(model: Any) -> Iterator[Constraint]:
     items = [*getattr(table, "constraints", ()), *getattr(table, "indexes", ())]
     for item in items or _listed(getattr_static(model, "__table_args__", None)):
         if kind := SQLALCHEMY_CLASSES.get(type(item).__name__):
-            columns = list(getattr(item, "columns", ())) or getattr(item, "_pending_colargs", ())
+            columns = list(getattr(item, "columns", ())) or getattr(item, "_pending_colargs", [])
             names = tuple(str(getattr(each, "key", each)) for each in columns)
             yield Constraint(UNIQUE if getattr(item, "unique", False) else kind, names)
 

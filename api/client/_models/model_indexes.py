@@ -25,11 +25,11 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
+from ..._internal.program_warnings import warn_program
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
 from .._core.hints import TypedSelection
-from .._core.program_warnings import warn_program
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
 from .clock_gaps import gap_at, in_zone

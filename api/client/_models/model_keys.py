@@ -10,8 +10,8 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.arguments import Text, to_bytes, wrong_type
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason, format_key
-from .._core.program_warnings import warn_program
 from ..operations import AnyKey
 from .models import ModelMismatch
 

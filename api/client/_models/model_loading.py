@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from .._core.program_warnings import warn_program
+from ..._internal.program_warnings import warn_program
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (

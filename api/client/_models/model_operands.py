@@ -20,10 +20,10 @@ from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_f
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone
+from ..._internal.program_warnings import warn_program
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
-from .._core.program_warnings import warn_program
 from .clock_gaps import clock_time, gap_at, has_nanoseconds, in_zone
 from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits

@@ -13,8 +13,8 @@ from typing import Any
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.indexes.sort_orders import notation_advice, order_fields
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason, format_key
-from .._core.program_warnings import warn_program
 from ..operations import OrderBy
 from .model_conditions import comparable, is_nan, shown_at
 from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of

@@ -17,9 +17,9 @@ from uuid import UUID
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
-from .._core.program_warnings import warn_program
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
 from .clock_gaps import warn_of_bound

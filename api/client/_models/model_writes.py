@@ -10,8 +10,8 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 import msgspec
 
 from ..._internal.arguments import check_str
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason
-from .._core.program_warnings import warn_program
 from .model_loading import load_model, with_computed
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
 from .model_records import LoadedRecord
