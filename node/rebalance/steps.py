@@ -83,21 +83,38 @@ def next_steps(
     `placements` has the groups whose leaders have replied; other groups wait. `is_alive` says whether a node runs and
     can store. It orders and delays steps, but does not determine targets. New learners claim their part of `room`.
     """
-    copies = RunningCopies(placements.values(), room=room)
+    copies = RunningCopies((), room=room)
     removals = 0
     steps: list[MembershipStep] = []
-    for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
-        targets, needed = topology.targets_of(placement.group), _needed_voters(topology, placement, is_alive)
-        step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), needed_voters=needed)
-        if isinstance(step, AddLearner):
-            copies.add(step)
-        elif step is not None:
-            removals += 1
-            if removals > REMOVALS_PER_ROUND_MAX:
-                continue
-        if step is not None:
-            steps.append(step)
+    for tier in _by_urgency(topology, placements, is_alive):
+        copies.count_running(tier)  # less urgent copies do not count yet, because writes may outrun them forever
+        for placement in tier:
+            targets, needed = topology.targets_of(placement.group), _needed_voters(topology, placement, is_alive)
+            step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), needed_voters=needed)
+            if isinstance(step, AddLearner):
+                copies.add(step)
+            elif step is not None:
+                removals += 1
+                if removals > REMOVALS_PER_ROUND_MAX:
+                    continue
+            if step is not None:
+                steps.append(step)
     return steps
+
+
+def _by_urgency(
+    topology: Topology, placements: Mapping[int, Placement], is_alive: Callable[[str], bool]
+) -> list[list[Placement]]:
+    """The groups with a dead voter, those with too few voters, and the rest."""
+    degraded, short, complete = [], [], []
+    for group, placement in sorted(placements.items()):
+        if not all(map(is_alive, placement.voters)):
+            degraded.append(placement)
+        elif len(placement.voters) < len(topology.targets_of(group)):
+            short.append(placement)
+        else:
+            complete.append(placement)
+    return [degraded, short, complete]
 
 
 def _needed_voters(topology: Topology, placement: Placement, is_alive: Callable[[str], bool]) -> list[str]:
@@ -190,6 +207,9 @@ class RunningCopies:
         self._room = room
         self._to: Counter[str] = Counter()
         self._from: Counter[str] = Counter()
+        self.count_running(placements)
+
+    def count_running(self, placements: Iterable[Placement]) -> None:
         for placement in placements:
             for node in placement.copying_learners:
                 self._count(placement.leader, node)

@@ -63,6 +63,8 @@ class Installation:
     group: int
     source: str
     replica_id: int
+    is_repair_only: bool = False
+    """Whether it runs in the slot that is reserved for repairs."""
     state: GroupState | None = None
     """The newest that has arrived. It belongs to the rows only when the snapshot is complete."""
     view: int = 0
@@ -101,6 +103,7 @@ class Installation:
             after_key=self.after_key,
             after_checksum=self.after_checksum,
             accepts_changes=True,
+            is_repair_only=self.is_repair_only,
         )
 
     def accept(self, chunk: SnapshotChunk) -> WriteBatch:

@@ -28,7 +28,7 @@ from .throttle import SnapshotThrottle
 from .transfer_log import TransferLog
 
 INSTALLS_MAX = 2
-"""Installations that run at the same time on a node. Other groups wait."""
+"""Installations that run at the same time on a node. Other groups wait, except in `run_repairs`."""
 
 UNSYNCED_BYTES_MAX = 1024 * 1024
 """After so many bytes the installer waits for its last sync, and asks for the next. Limits how long a sync, and so a
@@ -102,6 +102,7 @@ class SnapshotInstaller:
         self._queue: dict[int, None] = {}
         self._reservations: dict[int, Reservation] = {}
         self._offer_received = asyncio.Event()
+        self._offer_blocked = asyncio.Event()
         self._unsynced_bytes = 0
         self._synced = asyncio.Event()
         self._synced.set()
@@ -146,6 +147,13 @@ class SnapshotInstaller:
         if group not in self.counts.running and now >= need.retry_at:
             self._queue[group] = None
             self._offer_received.set()
+            if self._is_queue_blocked():
+                self._offer_blocked.set()
+
+    def _is_queue_blocked(self) -> bool:
+        running = self.counts.running.values()
+        is_outrun = any(each.outrun_since is not None for each in running)
+        return bool(self._queue) and len(running) >= INSTALLS_MAX and is_outrun
 
     async def run(self) -> None:
         """Install one queued snapshot after the other, until cancelled. Raises EngineFailed."""
@@ -154,16 +162,30 @@ class SnapshotInstaller:
             if not self._queue:
                 self._offer_received.clear()
                 continue
-            group = next(iter(self._queue))
-            del self._queue[group]
-            if self._clock.now() - self._needs[group].offered_at >= NEED_KEEP_S:
-                continue  # the replica may have caught up, and under writes any snapshot would still seem newer
-            if (replica_id := self._replica_set.replica_id(group)) is not None:
-                self.counts.running[group] = Installation(group, self._needs[group].source, replica_id)
-                try:
-                    await self._install(self.counts.running[group])
-                finally:
-                    del self.counts.running[group]
+            await self._install_next(is_repair_only=False)
+
+    async def run_repairs(self) -> None:
+        """Like `run`, in an extra slot that lets repairs pass outrun moves, which may never end.
+
+        A new replica does not know its group's voters, so each source is asked whether its snapshot is a repair.
+        """
+        while True:
+            await self._offer_blocked.wait()
+            self._offer_blocked.clear()
+            while self._is_queue_blocked():
+                await self._install_next(is_repair_only=True)
+
+    async def _install_next(self, *, is_repair_only: bool) -> None:
+        group = next(iter(self._queue))
+        del self._queue[group]
+        if self._clock.now() - self._needs[group].offered_at >= NEED_KEEP_S:
+            return  # the replica may have caught up, and under writes any snapshot would still seem newer
+        if (replica_id := self._replica_set.replica_id(group)) is not None:
+            self.counts.running[group] = Installation(group, self._needs[group].source, replica_id, is_repair_only)
+            try:
+                await self._install(self.counts.running[group])
+            finally:
+                del self.counts.running[group]
 
     async def _install(self, installation: Installation) -> None:
         group, need, started_at = installation.group, self._needs[installation.group], self._clock.now()
@@ -187,11 +209,13 @@ class SnapshotInstaller:
 
     def _note_abort(self, installation: Installation, reason: Exception) -> None:
         group, need = installation.group, self._needs[installation.group]
-        self.counts.aborted += 1
+        is_busy = isinstance(reason, SnapshotRefused) and reason.refusal is SnapshotRefusal.BUSY
+        if not (is_busy and installation.is_repair_only):  # such a move merely keeps waiting
+            self.counts.aborted += 1
         need.obstacle = Obstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))
         if group in self._reservations:
             need.last_failure = str(reason)
-        if isinstance(reason, SnapshotRefused) and reason.refusal is SnapshotRefusal.BUSY:
+        if is_busy:
             need.advance(self._clock.now())
         if isinstance(reason, NoRoom):
             need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
@@ -201,6 +225,8 @@ class SnapshotInstaller:
     def _note_outrun(self, installation: Installation, chunk: SnapshotChunk) -> None:
         if not chunk.is_outrun:
             installation.outrun_since = None
+        elif installation.is_repair_only and not chunk.is_last:
+            raise InstallAborted("it is no longer a repair, and writes outrun it")
         elif installation.outrun_since is None:
             installation.outrun_since = self._clock.now()
             self._log.outrun(installation)

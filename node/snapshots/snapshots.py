@@ -48,6 +48,7 @@ class Snapshots:
         self._supervisor.spawn("snapshot_source", self.source.run())
         for number in range(INSTALLS_MAX):
             self._installer_tasks.append(self._supervisor.spawn(f"snapshot_installer_{number}", self.installer.run()))
+        self._installer_tasks.append(self._supervisor.spawn("snapshot_repairs", self.installer.run_repairs()))
 
     async def stop(self) -> None:
         """End all copies. They start again on another node, or after the restart."""

@@ -22,7 +22,7 @@ from .throttle import SnapshotThrottle
 from .view_copy import ViewCopy
 
 STREAMS_MAX = 4
-"""Snapshots that a node begins to send at the same time. As many more can wait for their streams to be resumed."""
+"""Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
 
 COPY_KEEP_S = 300.0
 """How long a live copy waits for its stream to be resumed, if its changed keys fit into their memory."""
@@ -198,11 +198,7 @@ class SnapshotSource:
             raise SnapshotRefused(
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
             )
-        waiting = [served for served in self._copies.values() if served.kept_until is not None]
-        if len(self._copies) - len(waiting) >= STREAMS_MAX:
-            raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")
-        if len(self._copies) >= 2 * STREAMS_MAX:
-            self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted transfers")
+        self._make_room(peer_id, request)
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
         copy: LiveCopy | ViewCopy
         if request.accepts_changes:
@@ -216,6 +212,21 @@ class SnapshotSource:
         )
         self._copies[copy_id] = served
         return served
+
+    def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
+        """Raises SnapshotRefused if a new copy must wait. A repair never waits for outrun moves, which may not end."""
+        is_repair = self._precedence.is_repair(request.group, peer_id, self._clock.now())
+        if request.is_repair_only and not is_repair:
+            raise SnapshotRefused(SnapshotRefusal.BUSY, "the target has room only for a repair")
+        waiting = [
+            served
+            for served in self._copies.values()
+            if served.kept_until is not None or (is_repair and served.race.is_outrun and not served.is_repair)
+        ]
+        if len(self._copies) - len(waiting) >= STREAMS_MAX:
+            raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")
+        if len(self._copies) >= 2 * STREAMS_MAX:
+            self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted or outrun transfers")
 
     def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
         """Raises SnapshotRefused."""

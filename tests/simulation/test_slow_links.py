@@ -2,12 +2,14 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import cycle
 from math import inf
 
 import pytest
 from simulation.world import machines
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.health import leader_of
+from simulation.world.loop import holds_within
 from simulation.world.machines import PARTITIONS, Machine
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
@@ -17,7 +19,7 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.raft.states import LogBounds
-from ringhold.node.snapshots import race
+from ringhold.node.snapshots import installer, race, snapshots, source
 from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -142,6 +144,59 @@ def test_a_join_that_writes_outrun_waits_and_says_so(bottleneck: str, monkeypatc
         assert any("snapshot_outrun" in line and names in line for line in cluster.simulator.trace.lines)
         network.bytes_per_s = {}
         await cluster.wait_until_settled()
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("shared", ["source", "target"])
+def test_a_repair_passes_an_outrun_move(shared: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The move has the only slot of both its nodes, and keeps its progress. Other moves still wait."""
+    monkeypatch.setattr(race, "WINDOW_S", 2.0)
+    monkeypatch.setattr(source, "STREAMS_MAX", 1)
+    monkeypatch.setattr(installer, "INSTALLS_MAX", 1)
+    monkeypatch.setattr(snapshots, "INSTALLS_MAX", 1)
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        network, joining = cluster.simulator.network, await cluster.join()
+        for machine in cluster.machines:
+            network.block(machine.name, joining.name, Channel.RAFT)
+        await pass_time(2)
+        moving = [each for each in range(PARTITIONS) if joining.node_id in cluster.topology.targets[each]]
+        hot = moving[0]
+        keys, leader = keys_in(hot)[:30], leader_first(cluster, hot)[0]
+        for key in keys:
+            await write(cluster, leader, key, 256 * KIB)
+
+        async def keep_writing() -> None:
+            for key in cycle(keys):
+                await write(cluster, leader, key, 256 * KIB)
+                await pass_time(0.2)
+
+        network.bytes_per_s = {joining.name: 0.6 * MIB}
+        network.heal_all()
+        writer, counts = asyncio.ensure_future(keep_writing()), joining.node.snapshots.installer.counts
+        await cluster.wait_until(lambda: any(each.outrun_since for each in counts.running.values()))
+        move, before = counts.running[group_of_partition(hot)], (counts.completed, counts.aborted)
+        await pass_time(1.5)
+        assert (counts.completed, counts.aborted) == before
+        if shared == "source":
+            partition = next(
+                each for each in range(PARTITIONS) if each != hot and leader_first(cluster, each)[0] is leader
+            )
+            group = group_of_partition(partition)
+            holders = cluster.nodes_holding(group) - {leader.name, joining.name}
+            target = cluster.node(min(holders)).replication.replica_set
+            target.mark_damaged(group, "for the test")
+        else:
+            target = joining.node.replication.replica_set
+            group = next(each for each in target.replicas if each != move.group and not target.is_healthy(each))
+            is_repair = Precedence.is_repair  # a dead voter would make a repair of the outrun move as well
+            monkeypatch.setattr(Precedence, "is_repair", lambda *call: call[1] == group or is_repair(*call))
+        assert not target.is_healthy(group)
+        assert await holds_within(5, lambda: target.is_healthy(group))
+        assert counts.running[move.group] is move
+        assert writer.cancel()
 
     run_without_faults(scenario)
 

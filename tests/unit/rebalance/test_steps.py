@@ -89,6 +89,17 @@ def test_copies_are_limited_per_target_and_per_source() -> None:
     assert len(next_steps(topology, placements | more, lambda node: True)) <= COPIES_PER_SOURCE_MAX
 
 
+@pytest.mark.parametrize("voters", [(0, 1, 3), (0, 1)], ids=["dead voter", "missing voter"])
+def test_repairs_wait_for_each_other_but_not_for_moves(voters: tuple[int, ...]) -> None:
+    """Moves that writes outrun may keep their learners forever."""
+    ids = [node.id for node in node_records(6)]
+    topology = topology_of(((ids[0], ids[1], ids[5]),) * 8)
+    moves = {group: Placement(group, ids[0], 1, True, tuple(ids[:3]), (ids[5],)) for group in range(1, 4)}
+    repairs = {group: Placement(group, ids[0], 1, True, tuple(ids[each] for each in voters)) for group in range(4, 9)}
+    steps = next_steps(topology, moves | repairs, lambda node: node != ids[3])
+    assert steps == [AddLearner(group, ids[0], 1, ids[5]) for group in range(4, 8)]
+
+
 def test_groups_with_a_dead_voter_come_first() -> None:
     """One more failure would stop their writes."""
     ids = [node.id for node in node_records(6)]

@@ -202,7 +202,7 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release")
+    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release", "is_repair_only")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
@@ -210,6 +210,7 @@ class SnapshotRequest(_message.Message):
     AFTER_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
     IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
+    IS_REPAIR_ONLY_FIELD_NUMBER: _ClassVar[int]
     group: int
     replica_id: int
     view: int
@@ -217,7 +218,8 @@ class SnapshotRequest(_message.Message):
     after_checksum: int
     accepts_changes: bool
     is_release: bool
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ...) -> None: ...
+    is_repair_only: bool
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
     __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "file_share")
