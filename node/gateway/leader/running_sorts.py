@@ -35,6 +35,12 @@ class RunningSort(Generic[Answer]):
     wanted_at: float
     waiters: int = 0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    is_kept: bool = False
+
+    @property
+    def may_be_joined(self) -> bool:
+        """A caller can handle an error and ask again, with a new plan, before the failed sort is removed."""
+        return self.is_kept or not self.task.done()
 
 
 class RunningSorts(Generic[Answer]):
@@ -49,7 +55,7 @@ class RunningSorts(Generic[Answer]):
     async def answer(self, key: Hashable, start: Callable[[], Coroutine[Any, Any, Answer]], timeout_s: float) -> Answer:
         """Waits for the sort with this key, which it starts if necessary. Raises TimeoutError, and as the sort."""
         loop = asyncio.get_running_loop()
-        if (sort := self._sorts.get(key)) is None:
+        if (sort := self._sorts.get(key)) is None or not sort.may_be_joined:
             sort = self._sorts[key] = RunningSort(loop.create_task(start()), loop.time())
             sort.task.add_done_callback(lambda _: sort.ended.set())
             owner = self._supervisor.spawn("sort", self._own(key, sort))
@@ -75,13 +81,15 @@ class RunningSorts(Generic[Answer]):
                         await sort.ended.wait()
             # The waiters raise the error of a sort. Without any, the retry sorts again and meets it too.
             if task.done() and task.exception() is None and now() - began_at > QUICK_S:
-                await self._keep(task.result())
+                await self._keep(sort)
         finally:
-            del self._sorts[key]
+            if self._sorts.get(key) is sort:
+                del self._sorts[key]
 
-    async def _keep(self, answer: Answer) -> None:
-        size = self._reusable_bytes(answer)
+    async def _keep(self, sort: RunningSort[Answer]) -> None:
+        size = self._reusable_bytes(sort.task.result())
         if size is not None and self._kept_bytes + size <= KEPT_BYTES_MAX:
+            sort.is_kept = True
             self._kept_bytes += size
             await asyncio.sleep(KEPT_S)
             self._kept_bytes -= size
