@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 from model.cluster import client_of
 from model.test_planned_queries import by_pages, keys_of, store
+from model.test_sort_costs import observe_sorts
 from pydantic import BaseModel, Field
 from support.virtual_time import virtual_time
 
@@ -49,7 +50,8 @@ async def test_pages_and_tokens_are_the_same_with_and_without_the_index(nodes, e
             await keys_of(begun := query(limit=2))
             before.append((await keys_of(query()), begun.next_page_token))
         not_null = await keys_of(queries[0]({"a": {"$ne": None}}, allow_scan=True))
-        await client.create_index("by_a", prefix="", fields=fields)
+        # With a small budget, the short pages of a wider index would fall back to a plain sort.
+        await client.create_index("by_a", prefix="r/" if examined_max < len(documents) else "", fields=fields)
         for query, (expected, token) in zip(queries, before, strict=True):
             assert (await query(limit=1).explain()).index == "by_a"
             assert await by_pages(query, 3) == (expected, expected)
@@ -84,3 +86,15 @@ async def test_a_collection_beyond_the_sort_limit_is_listed_newest_first():
             assert await keys_of(not_none(order_by=name)) == [*times]
             assert await keys_of(not_none(order_by=f"-{name}", limit=2)) == [29, 28]
             assert await not_none().count() == len(times)
+
+
+@virtual_time
+async def test_a_small_prefix_does_not_read_all_of_a_wider_index(monkeypatch):
+    monkeypatch.setattr(indexed_sorts, "FEW_RECORDS", 1)
+    async with client_of(page_examined_max=5) as client:
+        await client.create_index("by_a", prefix="", fields=["a"])
+        await store(client, {f"{'r' if a < 3 else 's'}/{a}": {"a": a} for a in range(100)})
+        query = partial(client.query, prefix="r/", order_by="-a")
+        pages = observe_sorts(monkeypatch, [0] * 100)
+        assert await keys_of(query()) == [b"r/2", b"r/1", b"r/0"]
+        assert len(pages) == 1

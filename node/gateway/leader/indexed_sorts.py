@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ....api._internal.slicing import WORK_PER_STEP, Sliced
 from ....api._internal.wire.merge import Match, NodeMatches
+from ....api.errors import InvalidRequest, Reason
 from ....api.limits import MIB
 from ...reading.queries import PAIR_WORK, SEEK_WORK
 from ...statemachine.encoding import ROW_HEAD_BYTES, split_valid_indexes
@@ -31,8 +32,7 @@ def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[N
     sorting = spec.result.sorting
     assert sorting is not None
     assert sorting.index is not None, "another sort reads its whole source"
-    sort = IndexedSort(read=read, groups=groups, spec=spec, sorting=sorting, index=sorting.index)
-    return sort.page.cost.counting(sort.answer(), WORK_PER_STEP)
+    return IndexedSort(read=read, groups=groups, spec=spec, sorting=sorting, index=sorting.index).answer()
 
 
 class IndexedSort:
@@ -63,9 +63,15 @@ class IndexedSort:
         self._has_used_budget = False
 
     def answer(self) -> Sliced[NodeMatches]:
-        if self._spec.test.key_prefixes and (yield from self._has_few_records()):
-            plain = replace(self._scan, limits=self._spec.limits, result=self._spec.result)
-            return (yield from SortedPage(spec=plain, sorting=self._sorting).of_groups(self._read, self._groups))
+        if plain := (yield from self._without_index(min(FEW_RECORDS, self._sorting.examined_max))):
+            return plain
+        found = yield from self.page.cost.counting(self._with_index(), WORK_PER_STEP)
+        if not found.read_until:
+            return found
+        # The page is short. If the index is mostly of other keys, the next match may be at its far end.
+        return (yield from self._without_index(self._sorting.examined_max)) or found
+
+    def _with_index(self) -> Sliced[NodeMatches]:
         first, second = self._add_indexed, self._add_remainder
         if not self._descending:  # a previous page
             first, second = second, first
@@ -76,11 +82,30 @@ class IndexedSort:
         complete = [match for match in found.matches if self._has_reached(match[0])]
         return found._replace(matches=complete, has_more=False, read_until=self._reached)
 
-    def _has_few_records(self) -> Sliced[bool]:
-        keys = replace(self._scan, test=RecordTest(), result=Output())
-        few = min(FEW_RECORDS, self._sorting.examined_max)
-        found: NodeMatches = yield from self._read(self._groups, keys.with_limits(matches_max=few))
-        return not (found.has_more or found.read_until)
+    def _without_index(self, records_max: int) -> Sliced[NodeMatches | None]:
+        """Sorts a prefix that shares the index with other keys. None if it does not, or has too much to sort."""
+        if not self._spec.test.key_prefixes or not (yield from self._has_at_most(records_max)):
+            return None
+        plain = replace(self._scan, limits=self._spec.limits, result=self._spec.result)
+        try:
+            found = yield from SortedPage(spec=plain, sorting=self._sorting).of_groups(self._read, self._groups)
+        except InvalidRequest as error:
+            if error.reason != Reason.INDEX_NEEDED:
+                raise
+            return None
+        return found._replace(sort_work=0)  # no warning is due, because the index takes over at the limit
+
+    def _has_at_most(self, records: int) -> Sliced[bool]:
+        rest = replace(self._scan, test=RecordTest(), result=Output())
+        while records > 0:
+            chunk = rest.with_limits(matches_max=min(records, rest.limits.matches_max))
+            found: NodeMatches = yield from self._read(self._groups, chunk)
+            yield SEEK_WORK * len(self._groups)
+            if not found.has_more:
+                return not found.read_until
+            records -= len(found.matches)
+            rest = _after(rest, found.matches[-1][0])
+        return False
 
     def _add_indexed(self) -> Sliced[bool]:
         if b"" < self._sorting.bounds.end <= self._nulls.end:
