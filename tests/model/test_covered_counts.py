@@ -6,7 +6,7 @@ import pytest
 from model.cluster import client_of
 from model.test_planned_queries import keys_of, store
 from pydantic import BaseModel, Field
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index
 from ringhold.node.gateway.leader import local_query
@@ -63,3 +63,18 @@ async def test_entries_that_do_not_prove_the_filter_are_not_counted():
             await client.create_index(f"i{number}", prefix=f"{number}/", fields=fields)
             query = client.query(wanted, prefix=f"{number}/")
             assert await query.count() == len(await keys_of(query)) == len(matches), (fields, wanted)
+
+
+@virtual_time
+async def test_a_count_keeps_to_its_prefix_and_to_live_records_also_after_a_rebuild():
+    async with client_of() as client:
+        await client.create_index("a", prefix="", fields=["a"])
+        await store(client, {"r/1": {"a": 5}, "s/1": {"a": 5}})
+        await client.set("r/2", '{"a": 5}', ttl=1)
+        query = client.query({"a": 5}, prefix="r/")
+        assert await query.count() == 2
+        await pass_time(1.1)
+        assert await query.count() == 1
+        await store(client, {"r/3": {"a": [[5]]}})
+        await client.rebuild_index("a")
+        assert await query.count() == 1

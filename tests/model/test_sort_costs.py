@@ -1,6 +1,7 @@
 """An in-memory sort is not repeated needlessly, and its owner hears of trouble before it fails."""
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 
 import pytest
@@ -9,7 +10,7 @@ from model.test_planned_queries import keys_of, store
 from model.test_sorted_queries import keys, numbered
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import RingholdError
+from ringhold import Index, RingholdError, Set
 from ringhold.node.gateway.leader.local_query import LocalQueries
 
 pytestmark = pytest.mark.long
@@ -82,6 +83,39 @@ async def test_a_quarter_of_the_limit_warns_and_names_the_index():
             await client.collection(Row, prefix="r/").query(order_by="n").first()
 
 
+@dataclass
+class Post:
+    title: str
+    created_at: datetime | None = None
+
+
+class IndexedPost(Post):
+    __indexes__ = (Index("by_title", "title"), Index("by_created_at", "created_at"))
+
+
+@virtual_time
+async def test_the_advice_of_the_warning_is_necessary_and_sufficient():
+    async def advice_for(query):
+        with pytest.warns(UserWarning, match="quarter of the sort limit") as warned:
+            await query.first()
+        return str(warned[0].message).partition("for this filter. ")[2]
+
+    not_none = 'the filter needs {"created_at": {"$ne": None}}.'
+    async with client_of(sort_examined_max=8) as client:
+        posts = client.collection(Post, prefix="p/")
+        await posts.batch([Set(title, Post(title, datetime(2026, 1, 1, tzinfo=UTC))) for title in "abc"])
+        for order in ("title", "-created_at"):
+            assert (await advice_for(posts.query(order_by=order))).startswith("For a collection, add Index(")
+        assert (await advice_for(client.query(prefix="p/", order_by="-title"))).startswith("To create an index")
+        assert f"{not_none} For a collection, add Index(" in await advice_for(posts.query(order_by="created_at"))
+
+        posts = client.collection(IndexedPost, prefix="p/")
+        await posts.ensure_indexes()
+        assert (await advice_for(posts.query(order_by="created_at"))).endswith(not_none)
+        for wanted, order in (({}, "title"), ({}, "-created_at"), ({"created_at": {"$ne": None}}, "created_at")):
+            assert len(await keys_of(posts.query(wanted, order_by=order))) == 3
+
+
 @virtual_time
 async def test_a_field_that_no_record_has_warns():
     async with client_of(3) as client:
@@ -97,3 +131,12 @@ async def test_a_field_that_no_record_has_warns():
         for call in calls:
             with pytest.warns(UserWarning, match="no matching record has the sort field 'typo'"):
                 await call()
+
+
+@virtual_time
+async def test_a_new_plan_does_not_join_the_sort_that_found_the_catalog_outdated():
+    async with client_of() as client:
+        await store(client, {"r/{t}1": {"n": 2}, "r/{t}2": {"n": 1}})
+        for name in ("a", "b"):
+            await client.create_index(name, prefix="other/", fields=[name])
+            assert await keys_of(client.query(prefix="r/{t}", order_by="n")) == [b"r/{t}2", b"r/{t}1"]

@@ -59,6 +59,7 @@ LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
 
 _COMMAND = re.compile(r"\. To create an index: .*", re.DOTALL)
+_NEEDS_VALUES = re.compile(r"\. An index has no entry for a record whose .*", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -497,7 +498,23 @@ class PlannedSelection:
     def in_own_terms(self, message: str) -> str:
         """What a node says of a missing index, with the advice for a model in place of its commands."""
         reason = _COMMAND.sub("", message).replace("run `ringhold index rebuild`", "call rebuild_indexes()")
-        return f"{reason}. {self.advice()}"
+        if not self.order.paths or not (needs_values := _NEEDS_VALUES.search(reason)):
+            return f"{reason}. {self.advice()}"
+        reason = reason[: needs_values.start()]
+        path = self.order.paths[0]
+        if descriptor_of(self._model, path).all_values():  # the collection adds the condition for an index of its model
+            return f"{reason}. {self.advice()}"
+        reason += f". An index has no entry for a record without a value for {path}, so {self._advice_for_none(path)}"
+        is_declared = any(path == each.fields[0] for each in _indexed_paths(self._model, (), {path}))
+        has_index = is_declared and not _COMMAND.search(message)
+        return f"{reason}." if has_index else f"{reason}. {self.advice()}"
+
+    def _advice_for_none(self, path: str) -> str:
+        """`$ne: None` helps only where `_narrow_by_not_none` applies."""
+        is_narrowed = self.prefix != self._keys.indexed_prefix or any(narrowed_paths(self._given))
+        if self._may_scan or is_narrowed or not condition_for_not_none(self._model, path):
+            return f"give {path} a value or a range in the filter"
+        return f'the filter needs {{{json.dumps(path)}: {{"$ne": None}}}}'
 
     def advice(self) -> str:
         """What to do in the terms of the model if no index serves."""

@@ -80,6 +80,7 @@ class Wanted(NamedTuple):
     user: Permissions | None
     has_unions: bool = True
     """Whether all leaders can unite indexes, and read long lists of ranges."""
+    has_indexed_sorts: bool = False
 
     @property
     def scope(self) -> Scope:
@@ -154,7 +155,10 @@ class CriteriaPlanning:
         order, choice, reading, self._sort = preferences
         self._feature_level = topology.feature_level
         has_unions = topology.feature_level >= UNIONS_LEVEL
-        self._wanted = Wanted(criteria, parse_filter(criteria.filter or "{}"), order, choice, user, has_unions)
+        may_use_index = self._sort is not None and self._sort.may_use_index
+        has_indexed_sorts = may_use_index and topology.feature_level >= INDEXED_SORTS_LEVEL
+        parsed = parse_filter(criteria.filter or "{}")
+        self._wanted = Wanted(criteria, parsed, order, choice, user, has_unions, has_indexed_sorts)
         self._reading = reading or Reading()
         self._groups = asked_groups(criteria, topology)
         self._limits = limits
@@ -182,8 +186,7 @@ class CriteriaPlanning:
     @property
     def _may_sort_by_index(self) -> bool:
         """In ascending order the records without a value come first, and only a whole scan finds them all."""
-        is_enabled = self._sort is not None and self._sort.may_use_index and self._feature_level >= INDEXED_SORTS_LEVEL
-        return is_enabled and self._wanted.order.descending and self._wanted.choice in (None, SCAN)
+        return self._wanted.has_indexed_sorts and self._wanted.order.descending and self._wanted.choice in (None, SCAN)
 
     def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
         """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
@@ -380,7 +383,10 @@ def _unserved(wanted: Wanted, catalog: KnownCatalog) -> Unserved:
     known = [each.definition for each in catalog.lasting if wanted.may_query(each)]
     nearby = [each for each in known if prefix.startswith(each.prefix)]
     nearby += [each for each in known if each.prefix.startswith(prefix) and each.prefix != prefix]
-    return Unserved(wanted.filter, wanted.order, prefix, wanted.scope, nearby[:NEARBY_INDEXES_MAX], wanted.has_unions)
+    del nearby[NEARBY_INDEXES_MAX:]
+    return Unserved(
+        wanted.filter, wanted.order, prefix, wanted.scope, nearby, wanted.has_unions, wanted.has_indexed_sorts
+    )
 
 
 def why_no_index(

@@ -50,6 +50,12 @@ class Unserved(NamedTuple):
     outer: Scope
     definitions: Sequence[IndexDefinition]
     has_unions: bool
+    has_indexed_sorts: bool = False
+
+    @property
+    def needs_values(self) -> bool:
+        """Whether an index serves only if the filter excludes the records without an entry (sort_indexes.py)."""
+        return not (self.has_indexed_sorts and self.order.descending and self.filter.is_empty)
 
 
 class Advice(NamedTuple):
@@ -130,7 +136,7 @@ def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
         if is_in_order and not _has_entry(definition.fields[0], root):
             reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
             return Advice([reason], () if is_declared else fields)
-    if fields and not _has_entry(fields[0], root):
+    if fields and query.needs_values and not _has_entry(fields[0], root):
         reasons = [_without_value(fields[0])]
     else:
         reasons = [_missing_conversion(fields, root, order, prefix, definitions)]

@@ -52,6 +52,16 @@ async def test_a_sorted_page_has_its_offset_once():
         assert keys == [["a/7"], ["a/6", "a/5"], ["a/4", "a/3"]]
 
 
+async def test_the_warnings_of_a_sort_are_in_the_response():
+    claim = {"filter": {}, "prefix": "a/", "allow_scan": True, "order_by": ["typo"], "merge": {"seen": 1}}
+    async with rest_node() as node:
+        await fill(node)
+        assert "warnings" not in (await node.ask(query(order_by="n"))).json
+        for response in (await node.ask(query(order_by="typo")), await node.ask("POST /v1/patch-first", claim)):
+            (warning,) = response.json["warnings"]
+            assert "sort field 'typo'" in warning
+
+
 async def test_a_filter_that_is_too_long_for_a_url_is_posted():
     body = {"filter": {"n": {"$in": [2, 5, "ü%41", *(f"{each:036}" for each in range(2_000))]}}}
     async with rest_node() as node:
