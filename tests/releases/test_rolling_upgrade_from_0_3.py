@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 
 import pytest
+from releases.rolling_upgrades import refused_features, replace_nodes, run_command
 from support.changing_cluster import changing_cluster
-from support.nodes import run_ringhold
 from support.releases import FORMAT_4
 
-from ringhold import Client, InvalidRequest, Set, Unsupported
+from ringhold import Client, Set
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 PREFIX = "{job}/"
 JOBS = range(10, 22)
@@ -99,32 +99,14 @@ def fill(client):
     client.create_index("team", prefix=PREFIX, fields=["team"])
 
 
-def refused_features(nodes):
-    """Those that a client refuses which begins at one of the nodes. All other results are right."""
-    refused = set()
-    for node in nodes:
-        with Client(node.grpc, timeout=60) as client:
-            for name, (call, right) in FEATURES.items():
-                try:
-                    assert call(client.with_codec("json")) == right, (name, node.name)
-                except (Unsupported, InvalidRequest):
-                    refused.add(name)
-    return refused
-
-
 @pytest.mark.timeout(900)
 def test_nodes_of_0_3_are_upgraded_one_by_one_and_can_go_back(tmp_path):
     """No operation of the load fails, and its history is linearizable."""
     with changing_cluster(tmp_path, 3, "--partitions", "8", release=FORMAT_4) as cluster:
-        first, second, third = nodes = cluster.nodes[:]
-        with Client(first.grpc, timeout=60) as client:
+        with Client(cluster.nodes[0].grpc, timeout=60) as client:
             fill(client)
-        for node, release in ((first, None), (second, None), (first, FORMAT_4), (third, None), (first, None)):
-            node.release = release
-            cluster.restart(node)
-            assert refused_features(nodes).isdisjoint({"first", "count", "patch"})
+        for _ in replace_nodes(cluster, FORMAT_4):
+            assert refused_features(cluster.nodes, FEATURES).isdisjoint({"first", "count", "patch"})
 
-        raised = run_ringhold("cluster", "upgrade", "--endpoints", second.grpc)
-        assert raised.returncode == 0, raised.stderr
-        cluster.wait_for_load()
-        assert refused_features(nodes) == set()
+        run_command(cluster, "cluster", "upgrade")
+        assert refused_features(cluster.nodes, FEATURES) == set()

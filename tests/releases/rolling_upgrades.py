@@ -1,0 +1,37 @@
+"""The steps of a rolling upgrade under load, in which each new feature is right or refused (P14)."""
+
+from support.nodes import run_ringhold
+
+from ringhold import Client, InvalidRequest, Unsupported
+
+
+def replace_nodes(cluster, release):
+    """Upgrades three nodes, one of which goes back to `release` in between. Yields after each restart."""
+    first, second, third = cluster.nodes
+    for node, version in ((first, None), (second, None), (first, release), (third, None), (first, None)):
+        node.release = version
+        cluster.restart(node)
+        yield
+
+
+def run_command(cluster, *arguments):
+    ended = run_ringhold(*arguments, "--endpoints", cluster.nodes[1].grpc)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    cluster.wait_for_load()
+    return ended.stdout
+
+
+def refused_features(nodes, features):
+    """The features that are refused through any of the nodes. Each is a call and its result, which must be right."""
+    refused = set()
+    for node in nodes:
+        with Client(node.grpc, timeout=60) as client:
+            for name, (call, right) in features.items():
+                try:
+                    result = call(client.with_codec("json"))
+                except (Unsupported, InvalidRequest) as error:
+                    print(f"{name} through {node.name}: {error}")
+                    refused.add(name)
+                else:
+                    assert result == right, (name, node.name, result)
+    return refused
