@@ -284,7 +284,7 @@ async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
         assert await served({"customer": "ann", "created": days}, order_by="-created") == ("by_customer", 2, ["3", "2"])
         assert (await served({"customer": "ann"}, order_by="created", limit=2))[2] == ["old", "1"]
         assert (await served(order_by="total", limit=3))[2] == ["old", "1", "2"]
-        with pytest.raises(InvalidRequest, match="give note a value or a range"):
+        with pytest.raises(InvalidRequest, match=r'the filter needs {"note": {"\$ne": None}}'):
             await served(order_by="note")
         with pytest.raises(InvalidRequest) as refused:
             await served({"status": "paid"}, order_by="-created")
