@@ -26,8 +26,8 @@ class HoldReason(StrEnum):
     NO_DATA = "NO_DATA"
     NO_LEADER = "NO_LEADER"
     ABORTED = "ABORTED"
-    REPEATING = "REPEATING"
     OUTRUN = "OUTRUN"
+    REPEATING = "REPEATING"
 
 
 class Obstacle(NamedTuple):

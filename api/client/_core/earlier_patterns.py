@@ -29,7 +29,7 @@ def remove_dialects(request: Message) -> bool:
 
 def fall_back_to_pcre(request: Message) -> None:
     """Warns and removes the dialect markers, so that a result does not depend on which node leads a partition."""
-    may_have_filter = any(hasattr(request, name) for name in ("criteria", "filter", "query"))
+    may_have_filter = hasattr(request, "criteria") or hasattr(request, "filter") or hasattr(request, "query")
     if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
         return
     from ..._internal.filters.python_patterns import MISJUDGED_MARKER
