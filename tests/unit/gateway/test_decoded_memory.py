@@ -33,8 +33,8 @@ class Holders:
         self.are_many = asyncio.Event()
         matches_sliced = Filter.matches_sliced
 
-        def counted(wanted, value):
-            steps, holds = matches_sliced(wanted, value), False
+        def counted(wanted, *record):
+            steps, holds = matches_sliced(wanted, *record), False
             try:
                 while True:
                     yield (work := next(steps))

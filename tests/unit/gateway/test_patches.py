@@ -308,7 +308,7 @@ REQUESTED = encode_requested(b"{}", {}, upsert=False)
         (encode_patch(b"k", REQUESTED[:-1]), True),
         (encode_patch(b"k", encode_requested(b"[", {}, upsert=False)), True),
         (encode_patch(b"k", encode_requested(b"", {"n": "1e999999"}, upsert=False)), True),
-        (encode_patch(b"k", REQUESTED) * 98, True),
+        (encode_patch(b"k", REQUESTED) * 1_252, True),
     ],
     ids=["unannounced", "computed", "empty", "cut", "no JSON", "huge number", "too many"],
 )

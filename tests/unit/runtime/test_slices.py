@@ -28,6 +28,7 @@ MAY_FINISH = {
     "api/_internal/indexes/index_derivation.py: check_defaults": "derives from an empty record, without a filter",
     "node/gateway/queries/planning/field_bounds.py: _default_within": "derives from an empty record, without a filter",
     "api/_internal/documents/merge_patch.py: charged": "passes the work on",
+    "api/_internal/filters/patterns.py: limited": "passes the work on",
     "api/_internal/filters/patterns.py: within_work_limit": "passes the work on",
     "node/gateway/leader/absent_fields.py: _uncounted": "passes the work on",
     "node/statemachine/cost.py: counting": "passes the work on",
