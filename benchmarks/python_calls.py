@@ -45,7 +45,7 @@ async def calls_of(name: str, folder: Path) -> dict[CodeType, float]:
     async with in_process_cluster(MEMORY, folder, ClusterSize()) as cluster:
         run = await operation.prepare(cluster, operation.count)
         await run(operation.count)
-        for _ in range(4):  # a new cluster does some work only once, which would count for one of the two runs
+        for _ in range(5):  # a new cluster does some work only once, which would count for one of the two runs
             await run_in_window(run, 0)
         found = []
         for repeats in (1, 2):
