@@ -54,6 +54,7 @@ from .replication.events import (
     DiskState,
     GroupsEvent,
     LeaderChanged,
+    LinkFoundSlow,
     ReplicaStatusChanged,
     SnapshotOffered,
     TransactionsPending,
@@ -469,6 +470,8 @@ class RunningNode:
                 self._check_left_behind()
             case DiskHealthChanged():
                 self._handle_disk_health(event)
+            case LinkFoundSlow(retry_s):
+                self._parts.warn("link_slow", retry_s=retry_s)
             case LeaderChanged(group, leader, term):
                 self.gateway.leader_cache.update_from_replica(group, leader, term, self._clock.now())
                 self._leadership_log.record(group, is_leader=leader == self.settings.node.id)

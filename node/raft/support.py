@@ -125,6 +125,9 @@ class Support:
         self.backlog_until = -inf
         """Until when heartbeats say that Raft messages queue up on their way here (replication/inbox.py)."""
         self.peers_with_backlog: set[str] = set()
+        self.has_write_queue = False
+        """Whether writes queue up here, waiting for followers (replication/link_health.py)."""
+        self.peers_with_write_queue: set[str] = set()
         self.may_clock_stop = False
         """Whether this node runs with `reads = quorum`."""
         self._stoppable_clocks: set[str] = set()
@@ -172,6 +175,7 @@ class Support:
             usual_sync_us=ceil(self.usual_sync_s * 1e6),
             clock_may_stop=self.may_clock_stop,
             has_backlog=now < self.backlog_until,
+            has_write_queue=self.has_write_queue,
         )
         if self.is_disk_full:
             heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
@@ -204,6 +208,7 @@ class Support:
             else:
                 self.usual_syncs_s.pop(peer, None)
             update_membership(self.peers_with_backlog, peer, is_in=heartbeat.has_backlog)
+            update_membership(self.peers_with_write_queue, peer, is_in=heartbeat.has_write_queue)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
             if heartbeat.disk_full:
                 reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)
@@ -281,6 +286,9 @@ class Support:
     def refuses_leadership(self, peer: str) -> bool:
         """Whether the peer's newest heartbeat says that it should not become a leader."""
         return peer in self._refusing_leadership
+
+    def does_any_peer_refuse_leadership(self, now: float) -> bool:
+        return any(self.is_alive(peer, now) for peer in self._refusing_leadership)
 
     def are_clocks_trusted(self, peers: Iterable[str]) -> bool:
         """Whether neither this node nor one of the peers runs with `reads = quorum`."""

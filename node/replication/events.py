@@ -81,8 +81,16 @@ class DiskHealthChanged:
     peers_sync_s: float
 
 
+@dataclass(frozen=True, slots=True)
+class LinkFoundSlow:
+    """This node lacks the bandwidth to lead, and refuses to for `retry_s`."""
+
+    retry_s: float
+
+
 GroupsEvent: TypeAlias = (
     DiskHealthChanged
+    | LinkFoundSlow
     | TransactionsPending
     | ClaimsStored
     | LeaderChanged

@@ -1,7 +1,7 @@
 """Decides when this node transfers leaderships, and to which node.
 
 A leadership returns to the preferred leader of the group when that is able to lead, and its link is steady. A node
-refuses leadership while it is stopping, or while its disk is full, stuck or slow: it transfers its leaderships away,
+refuses leadership while it is stopping, its link is slow, or its disk is full, stuck or slow: it hands its groups over,
 and its heartbeats tell the other nodes not to transfer any to it. See docs/internals/consensus.md.
 """
 
@@ -12,13 +12,15 @@ from ...ring.topology import NodeState, Topology
 from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
+from .link_health import LinkHealth
 
 DISK_FULL = "disk full"
 SYNC_STUCK = "sync stuck"
 DISK_SLOW = "disk slow"
 DISK_STALLED = "disk stalled"
+LINK_SLOW = "link slow"
 DRAINING = "draining"
-BLOCKERS = (DISK_FULL, DRAINING, SYNC_STUCK, DISK_SLOW, DISK_STALLED)
+BLOCKERS = (DISK_FULL, DRAINING, SYNC_STUCK, DISK_SLOW, DISK_STALLED, LINK_SLOW)
 """The reasons to refuse leadership, as the cluster status and the metrics show them."""
 
 TRANSFERS_PER_TICK_MAX = 4
@@ -44,6 +46,7 @@ class LeaderTransfers:
         self.are_all_disks_slow = False
         """Whether a stuck sync is no reason to leave, because the next leader would wait as long (P13)."""
         self.is_congested = False
+        self.link_health = LinkHealth(support)
         self._successors: Mapping[int, Sequence[str]] = {}
         """The targets of each group while this node is being decommissioned."""
         self._node_id = node_id
@@ -72,6 +75,7 @@ class LeaderTransfers:
     def leadership_gained(self, group: int, now: float) -> None:
         """Note that a replica of this node has become leader."""
         self.leaderships_gained += 1
+        self.link_health.leadership_gained(now)
         self._not_before[group] = now + LEADERSHIP_S_MIN
 
     @property

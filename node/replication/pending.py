@@ -204,7 +204,10 @@ class CommandAdmission:
 
     def has_old_commands(self, now: float, age_s: float = ABANDONED_AFTER_S) -> bool:
         """Whether a command has waited this long. By default, whether it is worth looking for abandoned ones."""
-        return bool(self._pending) and now - next(iter(self._pending.values())).proposed_at > age_s
+        return self.longest_wait_s(now) > age_s
+
+    def longest_wait_s(self, now: float) -> float:
+        return now - next(iter(self._pending.values())).proposed_at if self._pending else 0.0
 
     def drop(self, pending: PendingCommand) -> None:
         """Stop counting an abandoned command that was not appended."""

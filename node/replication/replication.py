@@ -41,6 +41,7 @@ from .events import (
     DiskState,
     GroupsEvent,
     LeaderChanged,
+    LinkFoundSlow,
     TransactionsPending,
     WriteLoopEvent,
 )
@@ -49,11 +50,21 @@ from .groups import Groups
 from .heartbeats import Heartbeats
 from .inbox import RaftInbox
 from .instant_sweeper import InstantSweeper
-from .leader_transfer import CONGESTED_S, DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK, LeaderTransfers
+from .leader_transfer import (
+    CONGESTED_S,
+    DISK_FULL,
+    DISK_SLOW,
+    DISK_STALLED,
+    DRAINING,
+    LINK_SLOW,
+    SYNC_STUCK,
+    LeaderTransfers,
+)
 from .liveness import Liveness
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
 from .pending import (
+    BACKLOG_BYTES_MIN,
     CommandAdmission,
     PendingCommand,
 )
@@ -275,6 +286,7 @@ class Replication:
             self._support.patience.record_delay(now - due_at, now)
             self.loop_lags.observe(max(0.0, now - due_at))
             self._tick_disk_health(max(0.0, now - due_at), now)
+            self._tick_link_health(max(0.0, now - due_at), now)
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S
@@ -320,6 +332,18 @@ class Replication:
             self._publish(change)
         if disk.needs_probe(now):
             write_loop.probe_disk()
+
+    def _tick_link_health(self, late_s: float, now: float) -> None:
+        link, admission = self.transfers.link_health, self.admission
+        awaits_followers = admission.pending_bytes >= BACKLOG_BYTES_MIN and any(
+            replica.is_leader and replica.commit_index < replica.log.durable_index
+            for replica in self._replicas.values()
+        )
+        waited_s = admission.longest_wait_s(now) if awaits_followers else 0.0
+        link.observe(now, late_s=late_s, waited_s=waited_s, refused=admission.refused)
+        if link.judge(now):
+            self._publish(LinkFoundSlow(link.backoff_s))
+        self.transfers.set_leadership_blocker(LINK_SLOW, link.is_slow)
 
     async def _wait_for_tick(self) -> float:
         """Return when the next tick was due. An idle node leaves out two of three ticks, until something happens."""

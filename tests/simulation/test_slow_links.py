@@ -19,6 +19,7 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.raft.states import LogBounds
+from ringhold.node.replication import link_health
 from ringhold.node.snapshots import installer, race, snapshots, source
 from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of
@@ -222,8 +223,11 @@ def test_a_transfer_is_a_repair_only_if_an_established_voter_is_missing() -> Non
     run_without_faults(scenario)
 
 
-def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned() -> None:
+def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Its backlog takes longer than a transfer's timeout, and its followers report it as theirs."""
+    monkeypatch.setattr(link_health, "PROBATION_S", 0.0)  # it has led for long, so it would not hand over by itself
 
     async def scenario(cluster: FaultFreeCluster) -> None:
         slow = await cluster.join()
@@ -244,5 +248,34 @@ def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned(
                 if number == 12:
                     writes.create_task(cluster.change_topology(ClusterOperation(decommission=slow.name)))
             assert leader_first(cluster, partition)[0] is not slow
+
+    run_without_faults(scenario)
+
+
+def test_a_joiner_that_can_follow_but_not_lead_hands_back() -> None:
+    """Its link carries one and a half times the writes, and a leader needs twice. None of them fails."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        slow = await cluster.join()
+        await cluster.wait_until_settled()
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(3)
+        partition = next(each for each in range(PARTITIONS) if leader_first(cluster, each)[0] is slow)
+        cluster.simulator.network.bytes_per_s = {slow.name: 1.5 * MIB}
+
+        async def write_like_a_client(key: bytes) -> None:
+            async with asyncio.timeout(10):
+                while True:
+                    with suppress(Overloaded):
+                        return await write(cluster, cluster.machines[0], key, 256 * KIB)
+                    await pass_time(0.3)
+
+        async with asyncio.TaskGroup() as writes:
+            for key in keys_in(partition)[:16] * 3:
+                writes.create_task(write_like_a_client(key))
+                await pass_time(0.25)
+        assert leader_first(cluster, partition)[0] is not slow
+        assert slow.node.replication.transfers.leadership_blockers == ("link slow",)
+        assert sum("link_slow" in line for line in cluster.simulator.trace.lines) == 1
 
     run_without_faults(scenario)

@@ -56,7 +56,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "usual_sync_us", "disk_stalled", "fallen_behind")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "has_write_queue", "usual_sync_us", "disk_stalled", "fallen_behind")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +79,7 @@ class Heartbeat(_message.Message):
     MAY_REST_FIELD_NUMBER: _ClassVar[int]
     CLOCK_MAY_STOP_FIELD_NUMBER: _ClassVar[int]
     HAS_BACKLOG_FIELD_NUMBER: _ClassVar[int]
+    HAS_WRITE_QUEUE_FIELD_NUMBER: _ClassVar[int]
     USUAL_SYNC_US_FIELD_NUMBER: _ClassVar[int]
     DISK_STALLED_FIELD_NUMBER: _ClassVar[int]
     FALLEN_BEHIND_FIELD_NUMBER: _ClassVar[int]
@@ -104,10 +105,11 @@ class Heartbeat(_message.Message):
     may_rest: bool
     clock_may_stop: bool
     has_backlog: bool
+    has_write_queue: bool
     usual_sync_us: int
     disk_stalled: bool
     fallen_behind: bool
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ...) -> None: ...
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., has_write_queue: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
