@@ -9,7 +9,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import ChangeRefused, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_BUILDING, INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import builder, coordinator
+from ringhold.node.indexes import builder, coordinator, service
 from ringhold.node.replication.expiry import RecordExpiry
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -65,7 +65,8 @@ async def test_no_partition_answers_for_a_failed_index():
 @virtual_time
 async def test_below_its_level_a_failure_stays_in_its_partition(monkeypatch):
     """Replicas of release 0.2.0 would not know the mark in the catalog. It follows when the level allows it."""
-    monkeypatch.setattr(coordinator, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
+    for module in (coordinator, service):
+        monkeypatch.setattr(module, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
     async with cluster() as made:
         await put(node := made.node(0), b"bad", UNFIT)
         await built(node, unique=False)

@@ -442,7 +442,7 @@ async def test_all_users_of_a_partial_index_pause_within_its_filter(monkeypatch)
         assert {each.damage_found async for each in node.scrubber.scrub(0)} == {0}
         await put(node, b"k", value)
         assert await batch(node, [{"patch": {"key": b"k", "merge": b'{"t":2}'}}]) == []
-    assert sum(tested.sums) == 4 * 2_000
+    assert sum(tested.sums) == 5 * 2_000  # a build without entries tests twice, to learn why it has none
     assert max(tested.sums) < 400
 
 
