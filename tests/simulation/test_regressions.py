@@ -215,9 +215,9 @@ def test_a_failed_leadership_transfer_ends_the_term() -> None:
     ready = leader.step("b", RaftMessage(kind=APPEND_RESPONSE, group=1, term=4, index=1, support_epoch=1), 10.2)
     assert ready is not None
     assert [outbound.target for outbound in ready.messages if outbound.message.kind == TIMEOUT_NOW] == ["b"]
-    leader.tick(10.5)
+    leader.tick(10.6)  # the commit at 10.2 has restarted the timeout
     assert leader.is_leader
-    leader.tick(10.6)
+    leader.tick(10.7)
     assert not leader.is_leader
 
 

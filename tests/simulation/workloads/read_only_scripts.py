@@ -28,6 +28,7 @@ async def token_moves_ahead_of_each_read(cluster: StoppedCluster) -> None:
     """
     client = cluster.lister
     cluster.simulator.history.other_keys.update(BOXES)
+    await FunctionReader(client).read(BOXES[0])  # a client rereads only once it knows the feature level
     emptying = {}
 
     class Outrun(FunctionReader):
@@ -48,6 +49,7 @@ async def token_returns_before_the_last_read(cluster: StoppedCluster) -> None:
     """The second box stays unchanged and empty until the missing first one is read again."""
     client, (first, second) = cluster.lister, BOXES
     cluster.simulator.history.other_keys.update(BOXES)
+    await FunctionReader(client).read(BOXES[0])  # a client rereads only once it knows the feature level
 
     class Outrun(FunctionReader):
         async def get(self, key):
