@@ -9,12 +9,12 @@ from math import inf
 from ..raft.support import SYNCS_PER_RESPONSE, Support
 from .disk_health import FORGET_S, RECOVERY_S_MAX
 
-QUEUED_S = 0.5
+QUEUED_S = 0.3
 """Writes queue up if one has waited this long. It is below the delay at which leaders refuse them."""
 
-STANDING_S = 3.0
+STANDING_S = 2.0
 """Writes that arrive this long after the queue has formed must be late too, which one large request does not cause.
-Higher: the queue outgrows the deadlines of its writes."""
+Higher: attempts time out first, and their retries swamp the link."""
 
 LATE_SHARE_MAX = 0.25
 """If ticks are late for more of the time, the node is short of CPU rather than bandwidth."""

@@ -21,9 +21,9 @@ def handovers(*, waited_s=lambda now: 0.8, peer=lambda now: {}, late_s=0.0, refu
 
 
 CASES = {
-    "each relapse doubles the backoff": ({}, [4, 69, 194]),
-    "refusals keep emptying the queue": ({"waited_s": lambda now: 0.3 if now % 2 else 0.8}, [4, 70, 196]),
-    "the successor is no faster": ({"peer": lambda now: {"has_write_queue": 5 < now < 30}}, [4]),
+    "each relapse doubles the backoff": ({}, [3, 67, 191]),
+    "refusals keep emptying the queue": ({"waited_s": lambda now: 0.1 if now % 2 else 0.8}, [4, 70, 196]),
+    "the successor is no faster": ({"peer": lambda now: {"has_write_queue": 5 < now < 30}}, [3]),
     "this is the successor": ({"peer": lambda now: {"refuses_leadership": now < 20}}, []),
     "all links are slow": ({"peer": lambda now: {"has_write_queue": True}}, []),
     "a follower's disk is slow": ({"peer": lambda now: {"usual_sync_us": 400_000}}, []),
