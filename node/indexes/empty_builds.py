@@ -22,7 +22,7 @@ class EmptyBuilds:
     """What one gateway knows about the indexes that were built empty."""
 
     def __init__(self, *, context: NodeContext, catalogs: Catalogs) -> None:
-        self._clock = context.clock
+        self._context = context
         self._catalogs = catalogs
         self._probed_at: dict[int, float] = {}
         self._filled: set[int] = set()
@@ -43,7 +43,7 @@ class EmptyBuilds:
             flagged[index_id].built_empty = False
 
     async def _probe(self, index_id: int, name: str, partitions: Sequence[int], deadline: float) -> None:
-        now = self._probed_at[index_id] = self._clock.now()
+        now = self._probed_at[index_id] = self._context.clock.now()
         wait_s = min(PROBE_S_MAX, (deadline - now) / 2)
         with suppress(RingholdError):  # the warning stays, and must not make the request fail
             if await self._catalogs.keys_with_entries(partitions, name, now + wait_s):
