@@ -21,7 +21,7 @@ from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
 from ..raft.configuration import is_quorum
-from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK
+from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from .copy_status import encode_copy, reported_copies, stall_text
 from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
@@ -261,6 +261,9 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
     for blocker, (reason, doing) in LEADERSHIP_BLOCKERS.items():
         if names := nodes_with_blocker(report, blocker):
             yield DEGRADED, reason, f"{counted(names, 'node is', 'nodes are')} {doing}: {listed(names)}"
+    if names := nodes_with_blocker(report, LINK_SLOW):  # it still votes, so a rolling restart need not wait for it
+        lack = counted(names, "node lacks", "nodes lack")
+        yield HEALTHY, "LINK_SLOW", f"{lack} the bandwidth to lead: {listed(names)}"
 
 
 def waiting_nodes(report: ClusterReport) -> list[str]:

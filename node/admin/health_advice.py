@@ -20,6 +20,7 @@ HEALTH_ADVICE = {
     "TOO_FEW_NODES": "Add or uncordon nodes. If you want fewer copies, run `ringhold cluster set rf=N`.",
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
     "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
+    "LINK_SLOW": "Give the node more bandwidth, or decommission it.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",

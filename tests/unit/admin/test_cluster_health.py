@@ -193,6 +193,9 @@ CASES = {
     "a disk that does not respond": Case(
         DEGRADED, [("SYNC_STUCK", "1 node is waiting for the disk: name-b")], blockers={"b": "sync stuck"}
     ),
+    "a slow link": Case(
+        HEALTHY, [("LINK_SLOW", "1 node lacks the bandwidth to lead: name-b")], blockers={"b": "link slow"}
+    ),
     "a stopping node": Case(DEGRADED, [("NODE_STOPPING", "1 node is stopping: name-c")], blockers={"c": "draining"}),
 }
 
