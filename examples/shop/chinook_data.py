@@ -48,7 +48,6 @@ def load(shop: Shop, tables: Tables) -> None:
 def replace_all(collection: Collection[Any], objects: dict[int, Any]) -> None:
     collection.delete_range(prefix="")
     writes = [Set(str(key), each) for key, each in objects.items()]
-    for start in range(0, len(writes), 1000):
-        for result in collection.batch(writes[start : start + 1000]):
-            if isinstance(result, RingholdError):  # a batch returns the errors of its operations
-                raise result
+    for result in collection.batch(writes):
+        if isinstance(result, RingholdError):  # a batch returns the errors of its operations
+            raise result
