@@ -258,6 +258,10 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
         yield DEGRADED, "NAME_TAKEN", f"{wait} for the place of another one with the same name: {listed(names)}"
     yield from disk_problems(report)
     yield from sick_disk_problems(report)
+    yield from leadership_problems(report)
+
+
+def leadership_problems(report: ClusterReport) -> Iterator[Problem]:
     for blocker, (reason, doing) in LEADERSHIP_BLOCKERS.items():
         if names := nodes_with_blocker(report, blocker):
             yield DEGRADED, reason, f"{counted(names, 'node is', 'nodes are')} {doing}: {listed(names)}"
