@@ -42,7 +42,7 @@ def schema(ringhold_session_cluster):
 @pytest.mark.parametrize("change", ["add", "drop", "add users", "nothing"])
 def test_it(ringhold_client, change):
     assert [(each.name, each.unique) for each in ringhold_client.list_indexes()] == [("mail", True)]
-    ringhold_client.set(change, '{"mail": "a"}')
+    ringhold_client.set(change, '{"mail": "a", "city": "b"}')
     assert [match.key.decode() for match in ringhold_client.find("mail", "a")] == [change]
     if change == "add":
         ringhold_client.create_index("city", fields=["city"])
