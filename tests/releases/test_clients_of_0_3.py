@@ -21,6 +21,7 @@ LATER_INDEXES = {
 }
 
 
+@pytest.mark.filterwarnings("ignore:.*got no entries")
 def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
     """Its commands back up what it has declared. They refuse what only a later client can declare, and say why."""
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])

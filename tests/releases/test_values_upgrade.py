@@ -70,6 +70,7 @@ def assert_all_are_refused(client):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*got no entries")
 def test_new_meanings_wait_for_the_level(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
     node.release = FORMAT_4

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.values.paths import Path, names_of, path_text
 from ...errors import RingholdError, format_key
-from .._core.declared_indexes import DeclaredIndex, definition_of
+from .._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from .._core.outside_calls import running
 from ..operations import Filter, Patch
 from .query_warnings import explain_index_name
@@ -147,6 +147,8 @@ def check_index_fields(client: "Client", index: DeclaredIndex) -> None:
     from ..._internal.indexes.sort_orders import notation_advice
     from ..._internal.program_warnings import warn_program
 
+    if not is_understood(index):  # it has the rules of a later release
+        return
     selection = Selection(client, None, index.prefix)
     fields = definition_of(index).fields
     paths = [each.path for each in fields if not each.has_substitutes]
