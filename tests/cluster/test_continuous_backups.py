@@ -693,6 +693,7 @@ def test_the_page_on_following(tmp_path):
         check_transcript(PAGES / "point-in-time-recovery.md", node, tmp_path)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("partitions", [2, pytest.param(32, marks=pytest.mark.exhaustive)])
 def test_the_runbook_of_a_move(tmp_path, partitions):
     """From sqlite to four times as many partitions on rocksdb, and back. The page starts with 32."""

@@ -87,6 +87,7 @@ def hosts_of_partitions(client: Client) -> set[str]:
     return {"".join(sorted(host_of[name] for name in each.replicas)) for each in topology.partitions}
 
 
+@pytest.mark.exhaustive
 def test_a_machine_is_lost_and_grows(tmp_path: Path) -> None:
     """No request fails while one of three machines is killed, and comes back with one more process."""
     a, b, c = nodes = machines(tmp_path, "abc", 2)

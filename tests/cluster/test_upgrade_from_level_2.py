@@ -156,6 +156,7 @@ def commit_a_duplicate(client):
     return twin
 
 
+@pytest.mark.exhaustive
 def test_what_the_earlier_release_has_left_is_usable_and_its_duplicate_is_reported(tmp_path):
     """Its tokens continue, its backup is restored, and `health` names the index until the duplicate is corrected."""
     (node,) = nodes = old_nodes(tmp_path, 1)

@@ -33,6 +33,7 @@ print(*(each.key.decode() for each in client.find("by_mail", page_size=1, page_t
 """
 
 
+@pytest.mark.exhaustive
 def test_a_unique_index_of_release_0_2_gets_the_records_that_it_has_missed(tmp_path, monkeypatch, capsysbinary):
     """One of them is a duplicate, which the first rebuild names. A page token of that release continues."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "4"])

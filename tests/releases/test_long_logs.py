@@ -23,6 +23,7 @@ def start_as(release, node):
     wait_until(lambda: node.http_status("/health/caught-up") == 200, "the node has caught up")
 
 
+@pytest.mark.exhaustive
 def test_the_release_opens_a_long_log_and_catches_up_from_one(tmp_path):
     leader, keeper, absent = nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
     values = {f"key/{number}": bytes([number]) * 100_000 for number in range(100)}

@@ -24,6 +24,7 @@ with ringhold.Client(sys.argv[1:], timeout=60) as client:
 """
 
 
+@pytest.mark.exhaustive
 def test_version_0_2_refuses_a_partial_index_in_requests_and_backups(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4"])
     node.release = FORMAT_3

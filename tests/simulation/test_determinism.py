@@ -58,6 +58,7 @@ def test_another_seed_gives_another_trace() -> None:
     assert first.digest != second.digest
 
 
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_the_hash_seed_changes_nothing(draw: Draw, first_run: RunResult) -> None:
     """The trace does not depend on hash(), which differs between processes."""

@@ -142,6 +142,7 @@ def test_every_operation_runs_in_process(tmp_path: Path) -> None:
     assert {name: found[name].frames for name in ("get", "get_other", "page")} == {"get": 0, "get_other": 2, "page": 4}
 
 
+@pytest.mark.exhaustive
 def test_size_of_the_cluster(tmp_path: Path) -> None:
     """Operations run on the requested number of nodes, even if a node leads only one partition.
 
@@ -166,6 +167,7 @@ def test_counted_program_has_the_size(monkeypatch: pytest.MonkeyPatch) -> None:
     assert page.traffic.frames == 2
 
 
+@pytest.mark.exhaustive
 def test_runs_are_deterministic(tmp_path: Path) -> None:
     """Repeated runs send and write the same amount, because time is virtual and random numbers have a seed."""
     names = ("get_other", "set_1", "set_32")
