@@ -250,4 +250,11 @@ async def serving_http(
                 accept, sock=listener, ssl=context, ssl_handshake_timeout=timeout
             )
             stack.callback(accepting.close)
+            stack.push_async_callback(stop_accepting, listener)
         yield
+
+
+async def stop_accepting(listener: socket.socket) -> None:
+    """asyncio creates a transport one iteration after `accept`, and prints a traceback if the server has closed."""
+    asyncio.get_running_loop().remove_reader(listener)
+    await asyncio.sleep(0)
