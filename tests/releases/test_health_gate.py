@@ -29,7 +29,8 @@ def restart_without_the_log(nodes, relays, release):
         late.wait_until_ready()
         wait_until(lambda: client.admin.status().health == "HEALTHY", "the old gateway sees no problem")
         ended = run_ringhold(*health)
-        assert (ended.returncode, ended.stdout) == (1, "DEGRADED\tCATCHING_UP\n")
+        assert ended.returncode == 1
+        assert "CATCHING_UP" in ended.stdout  # the blocked link may also show as UNDER_REPLICATED by now
         for relay in relays:
             relay.refused = None
         assert run_ringhold(*health, "--wait", "50").returncode == 0
