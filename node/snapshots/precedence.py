@@ -6,14 +6,12 @@ See docs/internals/consensus.md.
 from ...ring.topology import NodeState
 from ..raft.standing import Standing
 from ..raft.support import SYNCS_PER_RESPONSE
+from ..replication.pending import BACKLOG_BYTES_MIN
 from ..replication.replication import Replication
 
 LATE_COMMIT_S = 0.35
 """Half the delay at which leaders refuse writes (runtime/backlog_limit.py), because the chunks in transit still add to
 it. Lower: a cluster that is merely busy moves no data."""
-
-BACKLOG_BYTES_MIN = 256 * 1024
-"""Fewer pending bytes do not wait for bandwidth. Their node may be short of CPU, and a move may be the remedy."""
 
 
 class Precedence:
@@ -44,4 +42,5 @@ class Precedence:
         """Whether writes queue up on this node, as they do when transfers take the bandwidth of its followers."""
         admission, support = self._admission, self._replicas[group].support
         late_s = LATE_COMMIT_S * support.timeout_factor + SYNCS_PER_RESPONSE * support.usual_sync_s
+        # Fewer bytes do not wait for bandwidth. Their node may be short of CPU, and a move may be the remedy.
         return admission.pending_bytes >= BACKLOG_BYTES_MIN and admission.has_old_commands(now, late_s)
