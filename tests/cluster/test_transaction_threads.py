@@ -1,15 +1,17 @@
 """The function of a blocking transaction may hand its scope to threads."""
 
+import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
-from threading import Event
+from threading import Event, Thread
 
 import pytest
 from support.nodes import node_processes, running_nodes
+from support.rivals import as_rival
 
-from ringhold import Client
+from ringhold import AsyncClient, Client, InvalidRequest
 
 pytestmark = pytest.mark.long
 
@@ -17,9 +19,15 @@ CALLS = 400
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory):
+def node(tmp_path_factory):
     nodes = node_processes(tmp_path_factory.mktemp("nodes"), 1, ["--partitions", "8"])
-    with running_nodes(nodes) as (node,), Client([node.grpc], timeout=60) as client:
+    with running_nodes(nodes) as (node,):
+        yield node
+
+
+@pytest.fixture(scope="module")
+def client(node):
+    with Client([node.grpc], timeout=60) as client:
         yield client
 
 
@@ -99,3 +107,55 @@ def test_a_query_beside_writes_returns_only_matches(client, pool):
 
     for _ in range(30):
         assert client.with_codec("json").transaction(function) in ([], [{"n": 0}])
+
+
+def in_new_thread(_pool, work, key):
+    thread = Thread(target=work, args=[key])
+    thread.start()
+    thread.join()
+
+
+@pytest.mark.parametrize(
+    "hand_over",
+    [
+        lambda pool, work, key: pool.submit(work, key=key).result(),
+        lambda pool, work, key: list(pool.map(work, [key])),
+        lambda pool, work, key: pool.submit(in_new_thread, pool, work, key).result(),
+        in_new_thread,
+    ],
+)
+def test_a_threads_write_without_txn_happens_once(client, pool, hand_over):
+    def function(txn):
+        txn.set("copy", txn.get("paid").value)
+        hand_over(pool, client.increment, "paid")
+
+    pool.submit(client.set, "paid", "0").result()
+    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
+        client.transaction(function)
+    assert client.get("paid").value == b"1"
+
+
+def test_a_write_in_the_event_loops_executor_happens_once(node, client):
+    async def function(txn):
+        await txn.increment("executor", 10)
+        await asyncio.get_running_loop().run_in_executor(None, client.increment, "executor")
+
+    async def main():
+        async with AsyncClient([node.grpc], timeout=60) as other:
+            await other.transaction(function)
+
+    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
+        asyncio.run(main())
+    assert client.get("executor").value == b"1"
+
+
+def test_another_callers_write_on_the_same_worker_causes_a_retry(client):
+    def function(txn):
+        number = pool.submit(txn.increment, "shared", 10).result()
+        if number == 10:
+            with as_rival():
+                pool.submit(client.increment, "shared").result()
+        return number
+
+    with ThreadPoolExecutor(1) as pool:
+        assert client.transaction(function) == 11

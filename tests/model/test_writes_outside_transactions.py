@@ -1,5 +1,6 @@
 """A transaction function that writes without `txn` gets a warning, and is not rerun because of its own write."""
 
+import asyncio
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
@@ -141,3 +142,21 @@ async def test_reads_by_key_get_no_warning():
             return await coins(wallets)
 
         assert await wallets.transaction(read) == [1000, 0]
+
+
+@virtual_time
+async def test_a_task_that_writes_during_the_commit_is_not_repeated():
+    async with bank() as wallets:
+        tasks = []
+
+        async def pay(txn):
+            await txn.get("ann")
+            await txn.patch("bob", add={"coins": 70})
+            with as_rival():
+                await wallets.patch("bob", add={"coins": 1})
+            tasks.append(asyncio.create_task(wallets.patch("ann", add=PAY)))
+
+        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="without txn"):
+            await wallets.transaction(pay)
+        await asyncio.gather(*tasks)
+        assert await coins(wallets) == [930, 1]

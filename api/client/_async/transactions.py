@@ -23,6 +23,7 @@ from ...errors import (
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
+from .._core.function_threads import follow_threads
 from .._core.outside_calls import FunctionRun, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
@@ -273,6 +274,7 @@ async def run_transaction(
     """See `AsyncClient.transaction`."""
     if not callable(function):
         raise wrong_type("function", "a function of the transaction", function)
+    follow_threads()
     client = space.client
     routing = sender_of(client).core.routing
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
@@ -298,6 +300,8 @@ async def run_transaction(
                 has_waited = await turn.wait_before_commit(reads, runs)
                 if (newer := {} if has_waited else await commit(client, reads, timeout)) is None:
                     return result
+            finally:
+                run.has_ended = True
             run.check_can_rerun()
             if (now := now_s()) >= deadline:
                 break

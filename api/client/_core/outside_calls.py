@@ -56,6 +56,8 @@ class FunctionRun:
     writes: list[OutsideWrite] = field(default_factory=list)
     ranges: list[KeyRange] = field(default_factory=list)
     """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
+    has_ended: bool = False
+    """Set after the commit. Until then, a task or thread that the function has left running can make it conflict."""
 
     def check_can_rerun(self) -> None:
         """A function that conflicts with its own write would repeat the write in every rerun."""
@@ -88,8 +90,8 @@ def running(run: FunctionRun | None) -> Iterator[None]:
 
 def current_run() -> FunctionRun | None:
     run = _RUNNING.get()
-    # A task that the function has created keeps its context after the run.
-    return None if run is None or run.reads.has_ended else run
+    # A task or thread that the function has started keeps its context after the run.
+    return None if run is None or run.has_ended else run
 
 
 def warn(message: str) -> None:
