@@ -40,6 +40,7 @@ from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.status import from_operation_error
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
+from ringhold.api.client._core.long_batch import LongBatch
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.client._core.wire import query_request, with_filter
@@ -158,7 +159,7 @@ DELETE_CHANCE = 0.08
 TTL_CHANCE = 0.1
 TTLS_S = (0.05, 0.5, 3.0)
 BATCH_MAX = 8
-"""The client sends a batch of this size whole."""
+"""The client sends a batch of this size whole, unless the limit `batch_chunks` has shrunk."""
 
 TAG_COUNTS = (2, 3, 4, 8)
 """A seed writes the keys of so many hash tags. With few, requests meet more often."""
@@ -431,11 +432,9 @@ class DocumentClient(WorkloadClient):
         writes = writes_in(steps)
         for place, write in enumerate(writes):
             write.later = [each for each in writes[place + 1 :] if each.key == write.key]
-        (call,) = self._core.batch([step.operation for step in steps], None, self._settings.timeout_s).calls
         deletion = self._allow_deletes(writes)
-        if (outcome := await self._outcome_unless_given_up(b"batch", call)) is None:
+        if (outcomes := await self._batch_outcomes(steps)) is None:
             return
-        outcomes = [outcome] * len(writes) if isinstance(outcome, RingholdError) else outcome
         if not any(isinstance(each, InDoubt) for each in outcomes):
             self._ledger.deletions.remove(deletion)
         versions: dict[bytes, int] = {}
@@ -448,6 +447,20 @@ class DocumentClient(WorkloadClient):
             if 0 < one < versions.get(write.key, 0):
                 self._report(write, ["a later write of its batch has overtaken it, or it has overtaken an earlier one"])
             versions[write.key] = max(one, versions.get(write.key, 0))
+
+    async def _batch_outcomes(self, steps: Sequence[Step]) -> list[Any] | None:
+        """None if the application has cancelled the call."""
+        whole = self._core.batch([step.operation for step in steps], None, self._settings.timeout_s)
+        batch = LongBatch(whole, None)
+        for chunk in batch.chunks():
+            (call,) = chunk.calls
+            if (outcome := await self._outcome_unless_given_up(b"batch", call)) is None:
+                return None
+            try:
+                batch.record(chunk, [outcome])
+            except RingholdError as error:
+                return [error] * len(steps)
+        return batch.results
 
     async def _retry(self) -> None:
         """The request is the same, but the catalog may be another one by now."""

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple, Self, TypeAlias
 
 from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
+from ringhold.api.client._core import long_batch
+from ringhold.api.limits import Limits
 from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway
 from ringhold.node.gateway.bulk import key_pages
@@ -278,6 +280,7 @@ LIMITS: Mapping[str, Limit] = {
     "slow_steps": Limit(0.2, [(seams.SLICE_INIT, with_slow_steps)]),
     "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
+    "batch_chunks": Limit(0.2, constants("NODE_LIMITS", Limits(batch_operations_max=3), long_batch)),
 }
 """The less obvious rows have these effects:
 
