@@ -106,3 +106,5 @@ PYTHON_PATTERNS_LEVEL = 5
 """Every leader reads a compiled pattern as Python does."""
 EMPTY_BUILDS_LEVEL = 5
 """An index build counts the records that get no entry."""
+CLOCK_READINGS_LEVEL = 5
+"""An idle group with TTLs passes its log time on in heartbeats and votes, and does not log it."""

@@ -56,7 +56,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "has_write_queue", "usual_sync_us", "disk_stalled", "fallen_behind")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "has_write_queue", "usual_sync_us", "disk_stalled", "fallen_behind", "clock_readings")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +83,7 @@ class Heartbeat(_message.Message):
     USUAL_SYNC_US_FIELD_NUMBER: _ClassVar[int]
     DISK_STALLED_FIELD_NUMBER: _ClassVar[int]
     FALLEN_BEHIND_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_READINGS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -109,10 +110,11 @@ class Heartbeat(_message.Message):
     usual_sync_us: int
     disk_stalled: bool
     fallen_behind: bool
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., has_write_queue: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ...) -> None: ...
+    clock_readings: bytes
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., has_write_queue: bool = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ..., clock_readings: _Optional[bytes] = ...) -> None: ...
 
 class RaftMessage(_message.Message):
-    __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
+    __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index", "clock_reading")
     KIND_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
@@ -133,6 +135,7 @@ class RaftMessage(_message.Message):
     NEEDS_SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     LOSS_GENERATION_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_READING_FIELD_NUMBER: _ClassVar[int]
     kind: RaftKind
     group: int
     term: int
@@ -153,7 +156,8 @@ class RaftMessage(_message.Message):
     needs_snapshot: bool
     loss_generation: int
     last_index: int
-    def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ...) -> None: ...
+    clock_reading: bytes
+    def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ..., clock_reading: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "prefers_websocket")
