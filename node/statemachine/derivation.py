@@ -27,11 +27,16 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
             continue
         try:
             if not content.startswith(NO_INDEXES):
-                for name, _ in decode_indexes(content):
-                    if name in declared:
-                        raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
+                _check_explicit(content, declared)
                 yield decoding_work(content)
-            entries = yield from deriver.entries_sliced(key, value_of(content))
+            value = value_of(content)
+            indexes = deriver.on_key(key)
+            entries = indexes.direct.entries(value)
+            work = 0
+            if entries is None:
+                entries = yield from indexes.entries_sliced(value)
+            elif indexes.direct.work:
+                work = indexes.direct.work + len(value)
             if entries and size >= ADDED_BYTES_MAX:
                 raise NotIndexable(f"the records before it have {size} bytes of index entries: write fewer at a time")
         except NotIndexable as error:
@@ -41,5 +46,12 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
         if entries:
             additions.append((position, ENTRIES, encoded := encode_derived(entries)))
             size += len(encoded)
-            yield len(entries) * ENTRY_WORK
+        yield work + len(entries) * ENTRY_WORK
     return additions
+
+
+def _check_explicit(content: bytes, declared: Container[str]) -> None:
+    """Raises NotIndexable."""
+    for name, _ in decode_indexes(content):
+        if name in declared:
+            raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")

@@ -22,7 +22,7 @@ from .caseless import FOLDING_WORK_FACTOR
 from .conversions import FIRST_FORMATS, Conversion, caseless_value, convert_text
 from .index_definitions import FIRST_RULES, POSITION_RULES, IndexDefinition
 from .index_fields import IndexField
-from .index_values import encode_index_value
+from .index_values import encode_index_value, encode_plain_number
 from .time_zones import abbreviated
 
 ELEMENTS_MAX = 1_000
@@ -43,9 +43,10 @@ SHORT_TEXT_BYTES = 64
 Row: TypeAlias = tuple[bytes | None, ...]
 """An encoded value for each of some fields. None stands for null and missing."""
 
-_MISSING = Raw(b"null")
-_QUOTE, _ARRAY, _OBJECT, _N, _T, _F = b'"[{ntf'
-_decode_array = msgspec.json.Decoder(list[Raw]).decode
+MISSING_MEMBER = Raw(b"null")
+_QUOTE, _BACKSLASH, _ARRAY, _OBJECT, _N, _T, _F = b'"\\[{ntf'
+_FALSE, _TRUE = map(encode_index_value, (False, True))
+decode_array = msgspec.json.Decoder(list[Raw]).decode
 _decode_text = msgspec.json.Decoder(str).decode
 
 
@@ -59,7 +60,7 @@ class MemberReader:
     def __init__(self, names: Iterable[str]) -> None:
         self.positions = {name: position for position, name in enumerate(sorted(set(names)))}
         renamed = {f"field_{position}": name for name, position in self.positions.items()}
-        members = msgspec.defstruct("Members", [(each, Raw, _MISSING) for each in renamed], rename=renamed)
+        members = msgspec.defstruct("Members", [(each, Raw, MISSING_MEMBER) for each in renamed], rename=renamed)
         self._decode = msgspec.json.Decoder(members).decode
 
     def read(self, text: bytes | str) -> Sequence[Raw]:
@@ -75,13 +76,13 @@ class Lookup(NamedTuple):
 
     def text_in(self, members: Sequence[Raw]) -> bytes:
         for position in self.positions:
-            if members[position] is not _MISSING:
+            if members[position] is not MISSING_MEMBER:
                 return bytes(members[position])
         return self.fallback
 
     def source_in(self, members: Sequence[Raw]) -> int:
         """A default stands under the step's own name, so that equal defaults of two names are not one array."""
-        return next((each for each in self.positions if members[each] is not _MISSING), self.positions[0])
+        return next((each for each in self.positions if members[each] is not MISSING_MEMBER), self.positions[0])
 
 
 class IndexPaths:
@@ -137,7 +138,7 @@ class IndexPaths:
     def encoded(self, text: bytes, place: int) -> bytes | None:
         """The index value of the field at `place`, for an unmasked text that is no array. Raises NotIndexable."""
         try:
-            return _encode(text, self.definition.fields[place], self.definition.rules)
+            return encode_field(text, self.definition.fields[place], self.definition.rules)
         except (NotIndexable, InvalidRequest) as error:
             raise self.refusal([place], str(error)) from None
 
@@ -249,7 +250,7 @@ class PathWalk:
             if element[0] == _OBJECT:
                 members = self._paths.readers[depth].read(element)
                 yield len(element) + ELEMENT_WORK_BYTES
-                if any(members[each.positions[0]] is not _MISSING for each in lookups):
+                if any(members[each.positions[0]] is not MISSING_MEMBER for each in lookups):
                     return True
         return False
 
@@ -279,7 +280,7 @@ class PathWalk:
 
     def _elements_of(self, array: bytes, places: tuple[int, ...]) -> list[Raw]:
         self._count_bytes(array, places)
-        elements = None if _has_too_many_elements(array) else _decode_array(array)
+        elements = None if _has_too_many_elements(array) else decode_array(array)
         if elements is None or any(self._elements[place] + len(elements) > ELEMENTS_MAX for place in places):
             raise self._paths.refusal(places, f"its arrays have more than {ELEMENTS_MAX} elements")
         for place in places:
@@ -296,36 +297,39 @@ class PathWalk:
 
 def _has_too_many_elements(array: bytes) -> bool:
     """Skips the elements beyond the limit, which is much faster than decoding them."""
-    return array.count(b",") >= ELEMENTS_MAX and _first_elements_decoder().decode(array).beyond is not _MISSING
+    return array.count(b",") >= ELEMENTS_MAX and _first_elements_decoder().decode(array).beyond is not MISSING_MEMBER
 
 
 @cache
 def _first_elements_decoder() -> "msgspec.json.Decoder[Any]":
     names = [*(f"element_{position}" for position in range(ELEMENTS_MAX)), "beyond"]
     return msgspec.json.Decoder(
-        msgspec.defstruct("Elements", [(each, Raw, _MISSING) for each in names], array_like=True)
+        msgspec.defstruct("Elements", [(each, Raw, MISSING_MEMBER) for each in names], array_like=True)
     )
 
 
-def _encode(text: bytes, field: IndexField, rules: int) -> bytes | None:
-    """Raises NotIndexable and InvalidRequest."""
+def encode_field(text: bytes, field: IndexField, rules: int) -> bytes | None:
+    """The index value of a JSON text that is no array. Raises NotIndexable and InvalidRequest."""
     first = text[0]
     conversion = field.conversion
     if first == _QUOTE:
-        content = _unescaped(text) if b"\\" in text else text[1:-1]
+        content = _unescaped(text) if _BACKSLASH in text else text[1:-1]
         if conversion is None:
             return content
         if conversion is Conversion.CASELESS:
             return caseless_value(content)
-        return _converted(content.decode(errors="replace"), field, rules)
+        number = encode_plain_number(content) if conversion is Conversion.NUMBER else None
+        return number or _converted(content.decode(errors="replace"), field, rules)
     if first == _N or text == b"NaN":
         return None
     if first == _OBJECT:
         raise NotIndexable("the value is an object: name one of its fields")
     is_bool = first in (_T, _F)
-    if field.is_typed and (is_bool or conversion is not Conversion.NUMBER):
+    if conversion is not None and field.is_typed and (is_bool or conversion is not Conversion.NUMBER):
         raise NotIndexable(f"the value is a {'boolean' if is_bool else 'number'}, not the text of a {conversion}")
-    return encode_index_value(first == _T if is_bool else convert_text(text.decode(), Conversion.NUMBER), "the value")
+    if is_bool:
+        return _TRUE if first == _T else _FALSE
+    return encode_plain_number(text) or encode_index_value(convert_text(text.decode(), Conversion.NUMBER), "the value")
 
 
 def _unescaped(text: bytes) -> bytes:

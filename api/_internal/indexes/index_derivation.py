@@ -12,10 +12,11 @@ from msgspec import Raw
 from ...limits import KIB
 from ..documents.json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_too_deep, masked
 from ..slicing import Sliced, finished
+from .direct_derivation import DirectDeriver
 from .field_values import VALUE_WORK_BYTES, IndexPaths, MemberReader, NotIndexable, PathWalk, Row
 from .index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
 from .index_fields import invalid_definition
-from .index_values import join_fields, with_directions
+from .index_values import entry_value
 from .prefix_table import PrefixTable
 
 __all__ = ["Deriver", "NotIndexable", "check_defaults", "check_total", "deriver_of"]
@@ -49,10 +50,13 @@ class Deriver:
 
     def entries_sliced(self, key: bytes, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
         """As `entries`. With the most indexes, fields and elements, one record takes about a second."""
+        return self.on_key(key).entries_sliced(value)
+
+    def on_key(self, key: bytes) -> "ValueDeriver":
         prefix = self._table.longest(key)
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = _value_deriver_of(*self._table.on_key(prefix))
-        return self._by_prefix[prefix].entries_sliced(value)
+        return self._by_prefix[prefix]
 
 
 class ValueDeriver:
@@ -64,6 +68,8 @@ class ValueDeriver:
         )
         self._indexes = [IndexPaths(each, self._outermost) for each in definitions]
         self._filters = list({each.filter: None for each in definitions if each.filter is not None})
+        self.direct = DirectDeriver(self._outermost, self._indexes, self._filters)
+        """Callers that derive many records try this first."""
 
     def entries_sliced(self, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
         indexes = self._indexes
@@ -179,8 +185,7 @@ def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
     for row in rows:
         if row[0] is None:
             continue
-        stored = with_directions(row, definition.descending) if definition.descending else row
-        value = join_fields(stored) if len(stored) > 1 else stored[0] or b""
+        value = entry_value(row, definition.descending)
         if len(value) > VALUE_BYTES_MAX:
             raise paths.refusal(
                 range(len(row)), f"a value has {len(value)} bytes, at most {VALUE_BYTES_MAX} are allowed"

@@ -14,7 +14,8 @@ A descending index field stores `descending_value(value)` in place of the value.
 its own tag, so code that splits, compares or merges entries does not need to know the directions.
 """
 
-from collections.abc import Container, Iterable
+from binascii import unhexlify
+from collections.abc import Container, Iterable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import IntEnum
@@ -68,6 +69,10 @@ ZERO, POSITIVE, NEGATIVE = 0x8000, 0xC000, 0x4000
 INFINITIES = {0xFFFF: Decimal("Infinity"), 0x0000: Decimal("-Infinity")}
 """The first two bytes of a number: its sign and its exponent."""
 
+PLAIN_NUMBER_BYTES_MAX = 40
+_POSITIVE_HEAD = IndexValueType.NUMBER << 16 | POSITIVE
+_ENCODED_ZERO = (IndexValueType.NUMBER << 16 | ZERO).to_bytes(3)
+
 NINES_COMPLEMENT = str.maketrans("0123456789", "9876543210")
 END_OF_NEGATIVE = b"\xff"
 
@@ -99,6 +104,23 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
             return join_fields([None if field is None else encode_index_value(field, name) for field in value])
         case _:
             raise wrong_type(name, INDEX_VALUE_TYPES, value)
+
+
+def encode_plain_number(text: bytes) -> bytes | None:
+    """As `encode_index_value(Decimal(text))`, but faster. None unless the text is short and has no sign or exponent.
+
+    >>> encode_plain_number(b"19.990").hex(" "), encode_plain_number(b"1e3")
+    ('f9 c0 02 19 99', None)
+    """
+    whole, point, fraction = text.partition(b".")
+    if len(text) > PLAIN_NUMBER_BYTES_MAX or not whole.isdigit() or (point and not fraction.isdigit()):
+        return None
+    digits = (whole + fraction).lstrip(b"0")
+    if not digits:
+        return _ENCODED_ZERO
+    exponent = len(digits) - len(fraction)
+    digits = digits.rstrip(b"0")
+    return (_POSITIVE_HEAD + exponent).to_bytes(3) + unhexlify(digits + b"0" if len(digits) % 2 else digits)
 
 
 def large_floats(values: Iterable[object]) -> list[float]:
@@ -181,6 +203,12 @@ def descending_range(start: bytes | None, end: bytes | None) -> tuple[bytes, byt
 def with_directions(values: Iterable[bytes | None], descending: Container[int]) -> list[bytes | None]:
     """The leading fields of an entry as they are stored. `descending` has the positions of the descending fields."""
     return [descending_value(value) if place in descending else value for place, value in enumerate(values)]
+
+
+def entry_value(fields: Sequence[bytes | None], descending: frozenset[int]) -> bytes:
+    """The value of the index entry with these encoded fields, the first of which is not null."""
+    stored = with_directions(fields, descending) if descending else fields
+    return join_fields(stored) if len(stored) > 1 else stored[0] or b""
 
 
 def without_directions(stored: bytes) -> bytes:

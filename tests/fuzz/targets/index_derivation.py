@@ -67,12 +67,25 @@ def check(data: bytes) -> None:
         assert IndexDefinition.parse("i", b"", map(str, definition.fields), rules=POSITION_RULES) == definition
         split_field_list(",".join(fields), FIELDS_MAX)
         check_defaults(definition)
-        entries = Deriver([definition]).entries(b"k", value)
+        entries = entries_of(definition, value)
         assert is_valid_derived(encode_derived(entries))
         assert len(set(entries)) == len(entries) <= ENTRIES_MAX
         assert all(len(each) <= VALUE_BYTES_MAX for _, each in entries)
         assert not entries or isinstance(json.loads(value, parse_int=str), dict)
-        Deriver([replace(definition, rules=FIRST_RULES)]).entries(b"k", value)
+        entries_of(replace(definition, rules=FIRST_RULES), value)
+
+
+def entries_of(definition: IndexDefinition, value: bytes) -> list[tuple[str, bytes]]:
+    """The direct path agrees with the general one. Raises NotIndexable."""
+    deriver = Deriver([definition])
+    direct = deriver.on_key(b"k").direct.entries(value)
+    try:
+        entries = deriver.entries(b"k", value)
+    except NotIndexable:
+        assert direct is None
+        raise
+    assert direct in (None, entries)
+    return entries
 
 
 def check_directions(fields: list[str], value: bytes, bits: int) -> None:
@@ -81,7 +94,7 @@ def check_directions(fields: list[str], value: bytes, bits: int) -> None:
     with suppress(InvalidRequest, NotIndexable):
         definition = IndexDefinition.parse("i", b"", signed, rules=SIGNED_RULES)
         assert IndexDefinition.parse("i", b"", definition.field_texts, rules=SIGNED_RULES) == definition
-        entries = Deriver([definition]).entries(b"k", value)
+        entries = entries_of(definition, value)
         assert is_valid_derived(encode_derived(entries))
         ascending = Deriver([replace(definition, descending=frozenset())]).entries(b"k", value)
         assert [(name, without_directions(each)) for name, each in entries] == ascending
@@ -92,7 +105,7 @@ def check_partial(value: bytes) -> None:
 
     def outcome(definition: IndexDefinition) -> object:
         try:
-            return Deriver([definition]).entries(b"k", value)
+            return entries_of(definition, value)
         except NotIndexable as error:
             return str(error)
 
