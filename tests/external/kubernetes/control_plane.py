@@ -30,9 +30,9 @@ DNS_CACHE_S = 30
 POLL_S = 0.5
 ETCD = "http://127.0.0.1:2379"
 KUBECONFIG = STATE / "kubeconfig"
-CONTROLLERS = """cronjob deployment disruption endpoint endpointslice garbagecollector job namespace
-    persistentvolume-binder pv-protection pvc-protection replicaset root-ca-cert-publisher serviceaccount statefulset
-    ttl-after-finished"""
+CONTROLLERS = """cronjob deployment disruption endpoint endpointslice garbagecollector horizontalpodautoscaling job
+    namespace persistentvolume-binder pv-protection pvc-protection replicaset root-ca-cert-publisher serviceaccount
+    statefulset ttl-after-finished"""
 CREDENTIALS = f"""
     new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 7'
     $new -subj /CN=test-ca -keyout ca.key -out {CA_FILE} -addext keyUsage=keyCertSign

@@ -11,12 +11,16 @@ GUIDE = "docs/operate/kubernetes.md"
 
 def commands(page: str, heading: str) -> str:
     """All shell blocks of a section and of its subsections, as one script."""
+    return "".join(blocks(page, heading, "sh"))
+
+
+def blocks(page: str, heading: str, language: str) -> list[str]:
     text = (REPOSITORY / page).read_text()
     section = re.search(rf"^(##+) {re.escape(heading)}\n(.*?)(?=^(?!\1#)##+ |\Z)", text, re.MULTILINE | re.DOTALL)
     assert section, f"{page} has no section {heading}"
-    blocks = [block for language, block in FENCED.findall(section[2]) if language == "sh"]
-    assert blocks, f"{heading} has no commands"
-    return "".join(blocks)
+    found = [block for label, block in FENCED.findall(section[2]) if label == language]
+    assert found, f"{heading} has no {language} block"
+    return found
 
 
 def upgrade_runbook(tool: str) -> str:

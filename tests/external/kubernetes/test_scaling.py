@@ -1,8 +1,9 @@
-"""One cluster from the manifests, which goes from three pods to five and back in several ways."""
+"""One cluster from the manifests, which goes from three pods to five and back in several ways, and then to one."""
 
 import time
 
 import pytest
+from external.kubernetes.manual import GUIDE, blocks
 
 pytestmark = pytest.mark.in_order
 
@@ -85,3 +86,30 @@ def test_scale_to_three(store):
     """Two pods move their replicas and leave."""
     with store.writing():
         store.scale(3)
+
+
+def test_scale_to_one(store):
+    """Kubernetes asks for no confirmation, so the log and `health` say that a single copy remains."""
+    assert "too_few_nodes" not in store.log("ringhold-0")
+    with store.writing():
+        store.shell("kubectl scale statefulset ringhold --replicas=1")
+        store.wait_for_pods(1)
+    warning = store.shell("kubectl logs ringhold-0 | grep too_few_nodes | tail -n 1")
+    assert "warning" in warning.lower()
+    assert "single copy" in warning
+    assert "single copy" in store.shell("! kubectl exec ringhold-0 -- ringhold health")
+    assert "TOO_FEW_NODES" in store.shell("! kubectl exec ringhold-0 -- ringhold health -o json")
+
+
+def test_the_autoscaler_of_the_manual_restores_three_pods(store):
+    """The controller enforces the minimum. There is no metrics server here, so it does not scale by CPU."""
+    assert list(store.pods()) == ["ringhold-0"]
+    (autoscaler,) = blocks(GUIDE, "Minimum size and autoscaling", "yaml")
+    (store.folder / "autoscaler.yaml").write_text(autoscaler)
+    with store.writing():
+        store.shell("kubectl apply --validate=strict --warnings-as-errors -f autoscaler.yaml")
+        store.wait_for_nodes(3)
+    assert "New size: 3" in store.shell("kubectl events --for horizontalpodautoscaler/ringhold")
+    store.shell("kubectl exec ringhold-0 -- ringhold health")
+    with store.client() as client:
+        assert {len(partition.replicas) for partition in client.admin.topology().partitions} == {3}
