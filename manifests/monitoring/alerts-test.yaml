@@ -47,6 +47,32 @@ tests:
           - {labels: '{alertname="RingholdHealingBlocked"}', value: 1}
       - {eval_time: 100s, expr: *firing}
 
+  - name: there is no room to heal, and a new leader of the system group takes a minute to notice
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_no_room_to_heal{job="db", instance="a"}', values: 1x5 0x15}
+      - {series: 'ringhold_no_room_to_heal{job="db", instance="b"}', values: 0x6 1x9 0x4}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing}
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdNoRoomToHeal"}', value: 1}
+      - {eval_time: 19m, expr: *firing}
+
+  - name: one link is too slow twice, and another only once
+    interval: 30s
+    input_series:
+      - {series: 'ringhold_leadership_blocked{job="db", instance="a", reason="link slow"}', values: 1x2 0 1x4 0x12}
+      - {series: 'ringhold_leadership_blocked{job="db", instance="b", reason="link slow"}', values: 1x2 0x18}
+    promql_expr_test:
+      - {eval_time: 6m, expr: *firing}
+      - eval_time: 7m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdLinkSlow", instance="a"}', value: 1}
+      - {eval_time: 10m, expr: *firing}
+
   - name: one copy repeats until it completes, and another is stalled for a moment
     interval: 5s
     input_series:

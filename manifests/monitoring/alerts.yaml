@@ -129,6 +129,15 @@ groups:
           summary: "The partitions of {{ $labels.job }} have had {{ $value | humanize }} leaders each in 15 minutes."
           runbook: docs/operate/troubleshoot.md#network-problems-and-frequent-elections
 
+      # The node tries to lead again after each pause. The range bridges these attempts, and one pause alone is too short.
+      - alert: RingholdLinkSlow
+        expr: max_over_time(ringhold_leadership_blocked{reason="link slow"}[5m]) == 1
+        for: 7m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} repeatedly lacks the bandwidth to lead."
+          runbook: docs/operate/troubleshoot.md#network-problems-and-frequent-elections
+
       - alert: RingholdOverloaded
         expr: |
           sum without (reason) (rate(ringhold_request_errors_total{reason="OVERLOADED"}[5m]))
@@ -174,6 +183,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left."
           runbook: docs/operate/troubleshoot.md#a-disk-is-full
+
+      # The range bridges the time until a new leader of the system group has made its first forecast.
+      - alert: RingholdNoRoomToHeal
+        expr: max by (namespace, job) (max_over_time(ringhold_no_room_to_heal[2m])) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} lacks the disk space to heal the loss of a host."
+          runbook: docs/operate/troubleshoot.md#healing-is-blocked
 
       - alert: RingholdMemoryOverBudget
         expr: ringhold_memory_resident_bytes / ringhold_memory_budget_bytes > 1

@@ -8,6 +8,7 @@ from simulation.world import seams
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.machines import DISK_RESERVE_BYTES, Machine
 from simulation.world.patches import patched
+from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -124,6 +125,9 @@ def test_moves_wait_for_room_and_clients_go_on_writing(
 
 
 def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def gauges(cluster: FaultFreeCluster) -> list[float]:
+        return sorted([(await samples_of(machine))["no_room_to_heal"] for machine in cluster.machines])
+
     async def scenario(cluster: FaultFreeCluster) -> None:
         await cluster.join()
         await cluster.wait_until_settled()
@@ -132,10 +136,12 @@ def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pyte
         devices = [SharedDevice([machine], 100) for machine in cluster.machines]
         await pass_time(3)
         assert "not enough disk space on n" in (await problems(cluster))["NO_ROOM_TO_HEAL"]
+        assert await gauges(cluster) == [0, 0, 0, 1]
         for device in devices:
             device.total_bytes += DISK_RESERVE_BYTES
         await pass_time(2)
         assert not await problems(cluster)
+        assert await gauges(cluster) == [0, 0, 0, 0]
 
     monkeypatch.setattr("ringhold.node.rebalance.healing_forecast.INTERVAL_S", 0.5)
     monkeypatch.setattr("ringhold.node.replication.replica_sizes.REPORTED_BYTES_S", 0.5)

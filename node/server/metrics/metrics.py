@@ -84,7 +84,7 @@ class NodeCollector:
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
             (self._transactions(described.transactions), self._quotas()),
-            (healing_metrics(topology, node.rebalancing.healer),),
+            (healing_metrics(topology, node.rebalancing.healer, node.rebalancing.healing_forecast),),
         )
         for section in sections:
             await asyncio.sleep(0)

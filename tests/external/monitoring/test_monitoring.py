@@ -97,6 +97,14 @@ def lost_replica(scenario: Scenario) -> None:
     scenario.work_until_recovered()
 
 
+def too_few_nodes(scenario: Scenario) -> None:
+    """A single node has a replication factor of three, as after a scale-down. All replicas that exist are working."""
+    scenario.client.admin.set_replication_factor(3)
+    scenario.work_until("RingholdUnderReplicated")
+    scenario.client.admin.set_replication_factor(1)
+    scenario.work_until_recovered()
+
+
 def full_disk(scenario: Scenario) -> None:
     """The disk of a node has less free space than its reserve. Raising the reserve needs no device of its own."""
     node = scenario.nodes[-1]
@@ -195,7 +203,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
     folder: Path = tmp_path_factory.mktemp("monitoring")
     courses = {course.__name__: course for course in (outage, lost_replica, full_disk, stalled_copy, rolling_restart)}
     clusters = {job: node_processes(folder / job, 3, ["--partitions", "8"]) for job in courses}
-    for course in (paused_archiver, paused_standby):
+    for course in (too_few_nodes, paused_archiver, paused_standby):
         job = course.__name__
         courses[job] = course
         clusters[job] = node_processes(folder / job, 1, ["--partitions", "2", "--replication-factor", "1"])
@@ -220,6 +228,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
         ("outage", {"RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
         ("full_disk", {"RingholdDiskFull"}),
         ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
+        ("too_few_nodes", {"RingholdUnderReplicated"}),
         ("stalled_copy", {"RingholdCopyStalled", "RingholdUnderReplicated"}),
         ("paused_archiver", {"RingholdContinuousBackupLagging"}),
         ("paused_standby", {"RingholdStandbyLagging"}),
