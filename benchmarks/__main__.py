@@ -1,4 +1,4 @@
-"""`python -m benchmarks TABLE`: measures three nodes of each system on this machine, prints tables and writes JSON."""
+"""`python -m benchmarks TABLE`: measures each system on this machine, prints tables and writes JSON."""
 
 import argparse
 import shlex
@@ -18,7 +18,7 @@ from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, filters, lookups, scaling, shortcuts, transactions, unique
+from .versus import comparison, declared, filters, lookups, maintenance, scaling, shortcuts, transactions, unique, ycsb
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -30,6 +30,8 @@ TABLES: Mapping[str, RunTable] = {
     "bulk": bulk.run_table,
     "comparison": comparison.run_table,
     "lookups": lookups.run_table,
+    "ycsb": ycsb.run_table,
+    "maintenance": maintenance.run_table,
     "filters": filters.run_table,
     "scaling": scaling.run_table,
     "declared": declared.run_table,
@@ -85,8 +87,9 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, comparison, lookups, filters, scaling, transactions, unique, lifecycle)",
+        help="measure only this row; may be repeated (not in batches, bulk, declared, shortcuts and failover)",
     )
+    parser.add_argument("--replicas", type=int, choices=(1, 3), default=1, help="servers per system in maintenance")
     add_shared_options(parser)
     found = parser.parse_args(arguments)
     if unknown := set(found.tables) - TABLES.keys():
@@ -95,7 +98,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def plan_from(found: argparse.Namespace) -> Plan:
-    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row))
+    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row), replicas=found.replicas)
     if found.quick:
         plan = quick(plan)
     if found.engine:

@@ -23,13 +23,14 @@ from .figures import Row, capacity, p50, p99, rate
 from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
 from .plan import Plan
-from .report import Report, wide_console
+from .report import Cell, Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
-from .versus import unique
+from .versus import maintenance, unique, ycsb
 from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
 from .versus.lookups import BY_QUERY
+from .versus.open_loop import PROCESSES
 from .versus.scaling import CLUSTERS, COMPARED, IDLE
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
@@ -48,11 +49,14 @@ SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
 SHORTCUT_ROUNDS = 9
 FOLLOW_ROUNDS = 16
 SYSTEMS = (name_of("sqlite"), OURS, OURS + BASELINE_SUFFIX, *PEERS)
+CURRENT_SYSTEMS = (name_of("sqlite"), OURS, *PEERS)
 HEADLINE_SYSTEMS = (name_of("sqlite"), OURS, ETCD, SHARDED, POSTGRESQL)
 HEADLINE_ROWS = ("get_64", "set_64", "unique_16", "filtered_page")
 PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
 """The server and the client of each other system."""
 FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
+YCSB_RUN_S_MIN = 3.0
+"""Shorter runs have too few updates for a p99."""
 SCALING_RUN_S = 2.0
 """The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
 
@@ -81,10 +85,7 @@ def rounded(number: float) -> str:
 def rates(reports: Mapping[str, Report]) -> str:
     """Single calls have only their latencies here, because the comparison has their rates."""
     systems = [name_of(each) for each in ENGINES]
-    latencies = [
-        [row.title, *(f"{rounded(row.median(each, p50))} ({rounded(row.median(each, p99))})" for each in systems)]
-        for row in reports["unary"].rows
-    ]
+    latencies = [[row.title, *(latency_cell(row, each) for each in systems)] for row in reports["unary"].rows]
     import_and_first_export = reports["bulk"].rows[:2]
     per_s = [
         [row.title, *(rounded(row.median(each, rate)) for each in systems)]
@@ -93,14 +94,44 @@ def rates(reports: Mapping[str, Report]) -> str:
     return f"{table(['ms, p50 (p99)', *ENGINES], latencies)}\n\n{table(['records per s', *ENGINES], per_s)}"
 
 
-def comparison(rows: Sequence[Row], systems: Sequence[str] = SYSTEMS) -> str:
-    """The rates of the systems that were measured. With their ratios, the table would be wider than the site."""
+def by_system(heading: str, rows: Sequence[Row], cell: Cell, systems: Sequence[str] = SYSTEMS) -> str:
+    """A table with a column for each of the systems that was measured."""
     measured = [each for each in systems if any(each in row.runs for row in rows)]
     titles = [each.replace(BASELINE_SUFFIX, ", earlier version") for each in measured]
-    lines = [
-        [row.title, *(rounded(row.median(each, rate)) if each in row.runs else "" for each in measured)] for row in rows
-    ]
-    return table(["Per second", *titles], lines)
+    lines = [[row.title, *(cell(row, each) if each in row.runs else "" for each in measured)] for row in rows]
+    return table([heading, *titles], lines)
+
+
+def comparison(rows: Sequence[Row], systems: Sequence[str] = SYSTEMS) -> str:
+    """Only rates. With their ratios, the table would be wider than the site."""
+    return by_system("Per second", rows, lambda row, system: rounded(row.median(system, rate)), systems)
+
+
+def latency_cell(row: Row, system: str) -> str:
+    return f"{rounded(row.median(system, p50))} ({rounded(row.median(system, p99))})"
+
+
+def cpu_cell(row: Row, system: str) -> str:
+    """The system counts CPU time in steps of 10 ms, so fractions of a microsecond per record are noise."""
+    cpu_us = row.median(system, maintenance.cpu_us)
+    return rounded(cpu_us) if cpu_us >= 1 else "< 1"
+
+
+def ycsb_section(rows: Sequence[Row], stored: int) -> str:
+    return (
+        "### Latency under web workloads (YCSB)\n\n"
+        f"{PROCESSES} processes read and update {stored:,} JSON records at a fixed total rate (stage `ycsb`).\n"
+        "Updates are 50 % of the calls in workload A, and 5 % in B. A latency counts from when the call was due,\n"
+        "so it keeps growing if a system cannot sustain the rate.\n\n"
+    ) + by_system("ms, p50 (p99)", rows, latency_cell, CURRENT_SYSTEMS)
+
+
+def maintenance_section(rows: Sequence[Row], stored: int) -> str:
+    return (
+        "## CPU cost of loads, scrubs and index builds\n\n"
+        f"One server of each system holds {stored:,} JSON records of 500 bytes with three indexes, and builds and\n"
+        "drops a fourth (stage `maintenance`). In place of a scrub, MongoDB runs `validate` and PostgreSQL amcheck.\n\n"
+    ) + by_system("Server CPU per record, µs", rows, cpu_cell, CURRENT_SYSTEMS)
 
 
 def ratios_table(rows: Sequence[Row], engines: Sequence[str] = ("sqlite", "rocksdb")) -> str:
@@ -312,6 +343,18 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(README, {"headline": headline([*report.rows, *lookups.rows])})
 
 
+def ycsb_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    pace = Pace(plan.pace.rounds, max(plan.pace.run_s, YCSB_RUN_S_MIN))
+    report = measure("ycsb", replace(plan, pace=pace), machine)
+    write(PAGE, {"ycsb": ycsb_section(report.rows, plan.stored or ycsb.RECORDS)}, origin(machine, [report]))
+
+
+def maintenance_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("maintenance", plan, machine)
+    section = maintenance_section(report.rows, plan.stored or maintenance.RECORDS)
+    write(PAGE, {"maintenance": section}, origin(machine, [report]))
+
+
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     systems = plan.systems or ("rocksdb", "sqlite", "etcd")
     large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
@@ -400,6 +443,8 @@ def move_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", *FOR_PEERS}),
+    "ycsb": (ycsb_stage, {"rocksdict", *FOR_PEERS}),
+    "maintenance": (maintenance_stage, {"rocksdict", *PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL]}),
     "filters": (filters_stage, {"mongod", "pymongo"}),
     "scaling": (scaling_stage, {"rocksdict"}),
     "declared": (declared_stage, {"rocksdict"}),

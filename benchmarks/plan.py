@@ -34,6 +34,9 @@ class Plan:
     stored: int | None = None
     """Records in the stores of the tables that load some. If None, each has its default."""
 
+    replicas: int = 1
+    """The servers of each system in the table `maintenance`."""
+
     keep: Path | None = None
     """A folder in which the loaded stores of the comparison stay for later runs."""
 
@@ -50,6 +53,11 @@ class Plan:
     idle_s: float = 30.0
     starts: int = 5
     kills: int = 50
+
+    def with_default_peers(self, peers: Sequence[str]) -> "Plan":
+        """The plan for a table that measures only these other systems, unless the plan names its own."""
+        others = () if self.ringhold_only else peers
+        return replace(self, systems=self.systems or (*self.engines, *others))
 
     def includes(self, row: str) -> bool:
         return not self.rows or row in self.rows

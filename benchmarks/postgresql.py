@@ -71,14 +71,15 @@ class Postmaster(Server):
 
 
 class PostgreSqlServers(Servers):
-    """The first is the primary. Raises BenchmarkFailed if their folders can't be made."""
+    """One for each port, up to three, with the primary first. Raises BenchmarkFailed if their folders can't be made."""
 
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
-        folders = [folder.resolve() / f"postgres-{number}" for number in range(NODES)]
+        folders = [folder.resolve() / f"postgres-{number}" for number in range(min(NODES, len(ports)))]
         if not folders[0].exists():
             create_folders(folders, ports[0])
         self.password = (folder / "password").read_text()
-        flags = [f"--{name}={value}" for name, value in SETTINGS.items()]
+        settings = SETTINGS if len(folders) > 1 else SETTINGS | {"synchronous_standby_names": ""}
+        flags = [f"--{name}={value}" for name, value in settings.items()]
         commands = [
             (f"{HOST}:{port}", [*without_root(), "postgres", "-D", str(own), "-p", str(port), *flags])
             for own, port in zip(folders, ports, strict=False)
@@ -90,7 +91,7 @@ class PostgreSqlServers(Servers):
         return Postmaster(server.address, server.log, server.process)
 
     def wait_until_ready(self) -> None:
-        """Wait until commits count on both standbys. Raises BenchmarkFailed."""
+        """Wait until commits count on all standbys. Raises BenchmarkFailed."""
         from psycopg import OperationalError
 
         super().wait_until_ready()
@@ -99,12 +100,13 @@ class PostgreSqlServers(Servers):
             for server in self.servers:
                 server.check_running()
             try:
-                if self._execute("SELECT FROM pg_stat_replication WHERE sync_state = 'quorum'") == NODES - 1:
+                standbys = self._execute("SELECT FROM pg_stat_replication WHERE sync_state = 'quorum'")
+                if standbys == len(self.servers) - 1:
                     return
             except OperationalError as error:  # the primary is still starting
                 refusal = error
             time.sleep(0.1)
-        raise BenchmarkFailed(f"PostgreSQL has no primary with two standbys after {READY_TIMEOUT_S:.0f} s: {refusal}")
+        raise BenchmarkFailed(f"PostgreSQL has no primary with its standbys after {READY_TIMEOUT_S:.0f} s: {refusal}")
 
     def restart_all(self) -> None:
         """Its planner gets the statistics that it would have a minute after a load."""

@@ -1,11 +1,13 @@
 """Runs the systems in turn, round after round, so that disturbances on the machine affect all of them alike."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from .errors import InvalidRun
 from .figures import Row, Run
+
+System = TypeVar("System")
 
 WARM_UP_S = 0.3
 INVALID_RUNS_MAX = 3
@@ -63,6 +65,17 @@ def measure_rounds(comparisons: Sequence[Comparison], pace: Pace, progress: Call
                 found = run_case(case, number, pace.run_s, progress)
                 runs[comparison.name][case.system].append(found)
     return [Row(comparison.name, comparison.title, runs[comparison.name]) for comparison in comparisons]
+
+
+def in_turns(systems: Sequence[System], rounds: int) -> Iterator[tuple[int, System]]:
+    """The round and the system of each turn.
+
+    >>> list(in_turns("ab", 2))
+    [(0, 'a'), (0, 'b'), (1, 'b'), (1, 'a')]
+    """
+    for number in range(rounds):
+        for system in systems if number % 2 == 0 else reversed(systems):
+            yield number, system
 
 
 def run_case(case: Case, number: int, seconds: float, progress: Callable[[str], None]) -> Run:

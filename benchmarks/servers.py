@@ -35,6 +35,9 @@ POLL_INTERVAL_S = 0.01
 BLOCK_BYTES = 512
 """The unit of `st_blocks`."""
 
+UNSCRUBBED = {"RINGHOLD_SCRUB_BYTES_PER_S": "0"}
+"""The environment of nodes without a background scrub."""
+
 WITHOUT_PROXIES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 """Opens URLs on this machine without the proxy of the environment."""
 

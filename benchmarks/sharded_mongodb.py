@@ -13,7 +13,7 @@ from .versus import sales
 
 PROCESSES = NODES * NODES + 2
 CONFIG = "config"
-SHARD_KEYS = {"people": "_id", "accounts": "_id", "tickets": "buyer", **dict.fromkeys(sales.INDEXES, "_id")}
+SHARD_KEYS = {"tickets": "buyer", **dict.fromkeys(("people", "accounts", "orders", *sales.INDEXES), "_id")}
 """What Ringhold hashes to place the same records."""
 
 

@@ -96,14 +96,16 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
     report.figures += figures_of(report.rows)
 
 
-def starters(plan: Plan, progress: Progress) -> dict[str, Callable[[str, Path, ExitStack], Contestant]]:
+def starters(plan: Plan, progress: Progress) -> dict[str, Callable[..., Contestant]]:
     """The systems of the plan by their names. Raises BenchmarkFailed if one that it names is not installed."""
     others = () if plan.ringhold_only else OTHERS
     chosen = plan.systems or (*plan.engines, "tls", *others)
     engines = [each for each in ("rocksdb", "sqlite") if each in chosen]
-    found = {name_of(each): partial(start_ringhold, engine=each) for each in engines}
-    if plan.baseline and engines:
-        found[name_of(engines[0]) + BASELINE_SUFFIX] = partial(start_ringhold, engine=engines[0], source=plan.baseline)
+    found = {}
+    for engine in engines:
+        found[name_of(engine)] = partial(start_ringhold, engine=engine)
+        if plan.baseline:
+            found[name_of(engine) + BASELINE_SUFFIX] = partial(start_ringhold, engine=engine, source=plan.baseline)
     if "tls" in chosen and (plan.systems or "rocksdb" in engines):
         found[SECURED] = partial(start_secured, engine="rocksdb")
     for option, name, start, is_installed in (

@@ -10,9 +10,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,7 @@ from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
 from ..sharded_mongodb import PROCESSES, ShardedMongoDbServers
 from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from .drivers import DRIVERS, Access
+from .order_drivers import ORDER_DRIVERS
 from .program import Task
 
 ROOT = Path(__file__).parents[2]
@@ -44,13 +46,19 @@ class Contestant:
         self.name, self.kind, self.servers = name, kind, servers
         self.access = Access(servers.addresses)
         path = {"PYTHONPATH": str(create_package_folder(source, servers.folder))} if source else {}
-        command = [sys.executable, "-m", "benchmarks.versus.program", kind]
-        self._program = subprocess.Popen(
-            command, cwd=ROOT, env=os.environ | path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-        )
-        stack.enter_context(self._program)
-        stack.callback(self._program.kill)
+        self._environment = os.environ | path
+        self._stack = stack
         stack.callback(self._signal, signal.SIGKILL)  # what they have acknowledged is durable
+
+    @cached_property
+    def _program(self) -> subprocess.Popen[str]:
+        command = [sys.executable, "-m", "benchmarks.versus.program", self.kind]
+        program = subprocess.Popen(
+            command, cwd=ROOT, env=self._environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+        self._stack.enter_context(program)
+        self._stack.callback(program.kill)
+        return program
 
     def client(self) -> Client:
         return Client(self.access.addresses, **self.access.for_ringhold())
@@ -58,6 +66,10 @@ class Contestant:
     def driver(self) -> AbstractContextManager[Any]:
         """The system's blocking driver, in this process. Needs a turn."""
         return closing(DRIVERS[self.kind][0](self.access))
+
+    def orders(self) -> AbstractContextManager[Any]:
+        """The system's driver for orders, in this process. Needs a turn."""
+        return closing(ORDER_DRIVERS[self.kind](self.access))
 
     def suspend(self) -> None:
         self._signal(signal.SIGSTOP)
@@ -76,6 +88,10 @@ class Contestant:
         """Restart the servers, and wait for a while until they have no background work. Needs a turn."""
         self.servers.restart_all()
         self._wait_for_leaders()
+        self.wait_until_idle()
+
+    def wait_until_idle(self) -> None:
+        """Gives up after CALM_TIMEOUT_S. Needs a turn."""
         deadline = time.monotonic() + CALM_TIMEOUT_S
         while time.monotonic() < deadline:
             before_s = self.servers.cpu_s()
@@ -160,8 +176,17 @@ def ports_of(folder: Path, count: int = 2 * NODES) -> list[int]:
     return json.loads(file.read_text())
 
 
-def start_ringhold(name: str, folder: Path, stack: ExitStack, engine: str, source: Path | None = None) -> Contestant:
-    cluster = stack.enter_context(Cluster(folder, engine, source, ports=ports_of(folder)))
+def start_ringhold(
+    name: str,
+    folder: Path,
+    stack: ExitStack,
+    engine: str,
+    source: Path | None = None,
+    nodes: int = NODES,
+    environment: Mapping[str, str] | None = None,
+) -> Contestant:
+    ports = ports_of(folder, 2 * nodes)
+    cluster = stack.enter_context(Cluster(folder, engine, source, nodes=nodes, environment=environment, ports=ports))
     return Contestant(name, "ringhold", cluster, stack, source)
 
 
@@ -194,8 +219,8 @@ def start_etcd(name: str, folder: Path, stack: ExitStack) -> Contestant:
     return Contestant(name, "etcd", stack.enter_context(EtcdServers(folder, ports_of(folder), options)), stack)
 
 
-def start_mongodb(name: str, folder: Path, stack: ExitStack) -> Contestant:
-    servers = stack.enter_context(MongoDbServers(folder, ports_of(folder)))
+def start_mongodb(name: str, folder: Path, stack: ExitStack, nodes: int = NODES) -> Contestant:
+    servers = stack.enter_context(MongoDbServers(folder, ports_of(folder, nodes)))
     return with_indexes(Contestant(name, "mongodb", servers, stack))
 
 
@@ -208,8 +233,8 @@ def start_sharded(name: str, folder: Path, stack: ExitStack) -> Contestant:
     return with_indexes(contestant)
 
 
-def start_postgresql(name: str, folder: Path, stack: ExitStack) -> Contestant:
-    servers = stack.enter_context(PostgreSqlServers(folder, ports_of(folder)))
+def start_postgresql(name: str, folder: Path, stack: ExitStack, nodes: int = NODES) -> Contestant:
+    servers = stack.enter_context(PostgreSqlServers(folder, ports_of(folder, nodes)))
     contestant = Contestant(name, "postgresql", servers, stack)
     contestant.access = Access(servers.addresses, token=servers.password)
     return with_indexes(contestant)

@@ -21,6 +21,7 @@ CREATE STATISTICS IF NOT EXISTS cities ON (doc->>'city') FROM people;
 CREATE TABLE IF NOT EXISTS tickets (key bytea PRIMARY KEY, doc jsonb);
 CREATE TABLE IF NOT EXISTS sale (key text PRIMARY KEY, doc jsonb);
 CREATE TABLE IF NOT EXISTS resale (key text PRIMARY KEY, doc jsonb);
+CREATE TABLE IF NOT EXISTS order_docs (key bytea PRIMARY KEY, doc jsonb);
 CREATE TABLE IF NOT EXISTS accounts (key bytea PRIMARY KEY, balance bigint);
 """
 SALE_INDEXES = """

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import backups, bodies, echo, etcd, figures, load, manual, workloads
+from benchmarks import backups, bodies, echo, etcd, figures, load, manual, rounds, workloads
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
 from benchmarks.bodies import framed, keys_by_leader, leader_of
@@ -51,7 +51,7 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
 @pytest.mark.long
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
-    for module in (bodies, echo, etcd, figures, load, manual, workloads):
+    for module in (bodies, echo, etcd, figures, load, manual, rounds, workloads):
         assert doctest.testmod(module).failed == 0
 
 

@@ -168,7 +168,7 @@ def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     results = ["comparison", "secured", "declared", "rates", "failover", "memory", "overload", "transactions"]
-    results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique"]
+    results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique", "ycsb", "maintenance"]
     details = ["instructions", "metrics", "large", "shortcuts", "backup-memory"]
     details += ["comparison-ratios", "lookups-ratios", "transactions-ratios"]
     for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, details), (manual.README, ["headline"])):

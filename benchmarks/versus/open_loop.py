@@ -1,0 +1,89 @@
+"""An application of many processes, each with a blocking client, as in a web server with synchronous workers.
+
+Calls are due at times that are fixed in advance. A latency counts from that time and no call is skipped, so a stall
+also shows in the calls that waited behind it (no coordinated omission).
+"""
+
+import gc
+import json
+import multiprocessing
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from multiprocessing.connection import Connection
+from typing import Any, NamedTuple
+
+from ..copies.records import key_of, order_of
+from ..errors import BenchmarkFailed
+from .drivers import Access
+from .order_drivers import ORDER_DRIVERS
+from .program import wrong_answer
+
+PROCESSES = 16
+START_DELAY_S = 0.1
+"""Time for all processes to receive their calls."""
+
+
+class Call(NamedTuple):
+    """An update of the order `number` to `revision`, or a read if that is None. `due_s` counts from the run's start."""
+
+    due_s: float
+    number: int
+    revision: int | None = None
+
+
+class Sample(NamedTuple):
+    call: Call
+    latency_s: float
+
+
+def make_calls(
+    driver: Any, calls: Sequence[Call], start: float, now: Callable[[], float], sleep: Callable[[float], None]
+) -> Iterator[Sample]:
+    """Raises BenchmarkFailed if a read returns anything but a revision of its order."""
+    for call in calls:
+        key, due = key_of(call.number), start + call.due_s
+        order = None if call.revision is None else json.loads(order_of(call.number, call.revision))
+        sleep(max(0.0, due - now()))
+        answer = driver.read(key) if order is None else driver.update(key, order)
+        latency_s = now() - due
+        if order is None and answer != json.loads(order_of(call.number, answer["revision"])):
+            raise wrong_answer(key, answer)
+        yield Sample(call, latency_s)
+
+
+def work(kind: str, access: Access, pipe: Connection) -> None:
+    """Runs until it is killed. All processes have the same monotonic clock."""
+    with closing(ORDER_DRIVERS[kind](access)) as driver:
+        gc.freeze()
+        while True:
+            calls, start = pipe.recv()
+            pipe.send(list(make_calls(driver, calls, start, time.monotonic, time.sleep)))
+
+
+@contextmanager
+def application(kind: str, access: Access) -> Iterator[Callable[[Sequence[Call]], list[Sample]]]:
+    """Yields a function that deals calls to the processes in round-robin order, and raises BenchmarkFailed."""
+    context = multiprocessing.get_context("forkserver")  # this process has gRPC threads, so it must not fork
+    context.set_forkserver_preload([__name__, "benchmarks.__main__", "aetcd", "pymongo", "psycopg"])
+    pipes: list[Connection] = []
+
+    def run(calls: Sequence[Call]) -> list[Sample]:
+        start = time.monotonic() + START_DELAY_S
+        try:
+            for number, pipe in enumerate(pipes):
+                pipe.send((calls[number::PROCESSES], start))
+            return [sample for pipe in pipes for sample in pipe.recv()]
+        except (EOFError, ConnectionError) as error:
+            raise BenchmarkFailed(f"a client of {kind} failed; its error is above") from error
+
+    with ExitStack() as stack:
+        for _ in range(PROCESSES):
+            ours, theirs = context.Pipe()
+            pipes.append(stack.enter_context(ours))
+            process = context.Process(target=work, args=(kind, access, theirs))
+            with theirs:
+                process.start()
+            stack.callback(process.join)
+            stack.callback(process.kill)
+        yield run
