@@ -253,8 +253,7 @@ class RunningNode:
         self.claim_audit = ClaimAudit(context=context, router=router, coordinator=self.gateway.coordinator)
         self.scrubber = Scrubber(
             context=context,
-            replica_set=replication.replica_set,
-            latency=replication.command_latency,
+            replication=replication,
             claims=self.claim_audit,
             bytes_per_s=settings.scrub_bytes_per_s,
             wall_clock_ms=self._parts.wall_clock_ms,

@@ -13,12 +13,12 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..runtime.slices import Slice
-from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
 from ..scrub.progress import unread
+from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
 from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
-from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range, split_index_key
+from ..storage.keyspace import END, PREFIX_BYTES, Bounds, index_range, split_index_key
 from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
 
 STEP_S_MAX = 3.0
@@ -66,9 +66,10 @@ class ClaimAudit:
         return list(self._first_duplicates.values())
 
     def recall(self, duplicates: Sequence[bytes]) -> None:
-        for _, stored_key in held_entries(duplicates):
-            group, name, _, _ = split_index_key(stored_key)
-            self._watch(IndexPart(group, name), stored_key)
+        for stored_key in duplicates:
+            with suppress(ValueError):  # no index has such an entry
+                group, name, _, _ = split_index_key(stored_key)
+                self._watch(IndexPart(group, name), stored_key)
 
     async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep, None]:
         """Compare the unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
@@ -160,8 +161,9 @@ class ClaimAudit:
 def held_entries(stored_keys: Sequence[bytes]) -> Iterator[tuple[HeldEntry, bytes]]:
     """What each row of an index says, with its stored key."""
     for stored_key in stored_keys:
-        with suppress(ValueError):  # the scrub of the replica's rows reports a key that can't be read
-            key = split_index_key(stored_key)[3]
+        components = stored_key[PREFIX_BYTES:].split(END, 2)
+        if len(components) == 3:  # the scrub of the replica's rows reports a key that can't be read
+            key = components[2]
             yield (stored_key[PREFIX_BYTES : len(stored_key) - len(key)], key), stored_key
 
 

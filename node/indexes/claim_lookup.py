@@ -1,4 +1,4 @@
-"""Asks the leaders whether the claims of unique values name the records that have them, without taking a lock.
+"""Finds out whether the claims of unique values name the records that have them, without taking a lock.
 
 The answers are hints: a claim changes a moment after its record. See docs/internals/transactions.md.
 """
@@ -33,13 +33,25 @@ class ClaimLookup:
     async def doubtful(self, held: Sequence[HeldEntry], deadline: float) -> list[HeldEntry]:
         """Those entries whose claims do not name exactly their records. Raises Unavailable."""
         partitions = self._context.topology_store.topology.partitions
-        by_group: dict[int, list[HeldEntry]] = {}
-        for entry, key in held:
-            by_group.setdefault(group_of_claim(entry, partitions), []).append((entry, key))
+        by_group = self._unconfirmed_here(held, [group_of_claim(entry, partitions) for entry, _ in held])
+        if not by_group:
+            return []
         question = _ClaimsQuestion(router=self._router, by_group=by_group, serve=self.serve)
         if await ask_leaders(question, sorted(by_group), deadline=deadline, retry_until=deadline):
             raise error_for(Reason.NO_QUORUM, "a partition with claims has not answered")
         return sorted(question.doubtful)
+
+    def _unconfirmed_here(self, held: Sequence[HeldEntry], groups: Sequence[int]) -> dict[int, list[HeldEntry]]:
+        """The entries that a leader must be asked about, by group. Any healthy local replica can confirm a claim."""
+        prefixes = {group: prefix(Kind.CLAIM, group) for group in set(groups) if self._router.groups.is_healthy(group)}
+        placed = list(zip(groups, held, strict=True))
+        local_keys = [prefixes[group] + entry for group, (entry, _) in placed if group in prefixes]
+        local_claims = iter(self._context.engine.get_many(local_keys))
+        by_group: dict[int, list[HeldEntry]] = {}
+        for group, (entry, key) in placed:
+            if group not in prefixes or not names_only(next(local_claims), key):
+                by_group.setdefault(group, []).append((entry, key))
+        return by_group
 
     def serve(self, request: Request) -> Reply:
         """Answer for the groups that this node leads. Raises RingholdError if the request is invalid."""
@@ -54,16 +66,16 @@ class ClaimLookup:
             group = group_of_claim(entry, topology.partitions)
             if not groups.is_leader(group):
                 reply.leader_hints[group] = groups.leader_hint(group)[0] or ""
-            elif not self._names_only(group, entry, key):
+            elif not names_only(self._context.engine.get(prefix(Kind.CLAIM, group) + entry), key):
                 reply.doubtful.append(position)
         return Reply(claims=reply)
 
-    def _names_only(self, group: int, entry: bytes, key: bytes) -> bool:
-        stored = self._context.engine.get(prefix(Kind.CLAIM, group) + entry)
-        try:
-            return stored is not None and list(decode_message(Claim, stored).keys) == [key]
-        except Damaged:
-            return False  # the attempt that follows reads it again, and has the replica rebuilt
+
+def names_only(stored_claim: bytes | None, key: bytes) -> bool:
+    try:
+        return stored_claim is not None and decode_message(Claim, stored_claim).keys[:] == [key]
+    except Damaged:
+        return False  # the attempt that follows reads it again, and has the replica rebuilt
 
 
 class _ClaimsQuestion(Question):

@@ -139,6 +139,8 @@ class WriteLoop:
         self._suspended: Counter[int] = Counter()
         """Groups that store nothing for now, each with the number of callers that want it so."""
         self._storing_once: set[int] = set()
+        self.before_write: list[Callable[[WriteBatch], None]] = []
+        """Scrubs get each write of a cycle while the engine still has the old rows, and may add a node record."""
         self.observe_batch: Callable[[WriteBatch], None] | None = None
         """While there are snapshots, gets each write of a cycle. No other changes the rows of a healthy replica."""
         self._sync_task: asyncio.Task[None] | None = None
@@ -293,6 +295,8 @@ class WriteLoop:
         self._applier.compact_logs(to_store, batch, log_bytes)
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         if batch:
+            for follow in self.before_write:
+                follow(batch)
             self._engine.write(batch)
             self._admission.reserve.charge(stored_bytes(batch))
             if self.observe_batch is not None:
@@ -310,8 +314,7 @@ class WriteLoop:
             self._complete(applied)
             self.has_applied.set()
         for group, failure, pending in failed:
-            for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
-                self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
+            self._abandon(pending)
             if failure is not None and group in self._replicas:
                 self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
         if self._sync_task is None and (stored or self._next_sync_callbacks):
@@ -342,6 +345,10 @@ class WriteLoop:
                     stored.append((replica, ready.writes))
                 self.carry_out(replica, ready)
         return stored, size
+
+    def _abandon(self, pending: Iterable[PendingCommand]) -> None:
+        for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
+            self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
 
     def _complete(self, applied: Sequence[AppliedEntry]) -> None:
         """Answer the commands of applied entries. The engine write has returned, so reads see their effects (P4)."""

@@ -18,7 +18,7 @@ Milliseconds: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 
 
 class Stage(IntEnum):
-    """The checks of a group, in their order. Each reads its stored keys in ascending order. The values are stored."""
+    """The checks of a group, in their order. The values are stored."""
 
     ROWS = 0
     LOG = 1
@@ -26,7 +26,10 @@ class Stage(IntEnum):
 
 
 class ScrubPosition(NamedTuple):
-    """`rest` is what the stage has yet to read of the range that it is in; None at the beginning of the stage."""
+    """`rest` is what the stage has yet to read of the range that it is in; None at the beginning of the stage.
+
+    The stage ROWS keeps its cursor in a `Sweep`. It ignores the `rest` that 0.4.0 has stored, which comes without sums.
+    """
 
     group: int = 0
     stage: Stage = Stage.ROWS
@@ -62,6 +65,7 @@ class ScrubPass:
     records: int = 0
     bytes: int = 0
     groups_uncounted: int = 0
+    """Only a pass that 0.4.0 has begun can have any."""
     groups_uncompared: int = 0
     damage_found: int = 0
     unreported_damage: list[Damage] = field(default_factory=list)

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, closing
 from dataclasses import replace
+from functools import partial
 from typing import Protocol
 
 from ...api._internal.slicing import Sliced
@@ -18,25 +19,18 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..own_records.saved_tallies import TALLY_PREFIX
-from ..replication.command_latency import CommandLatency
-from ..replication.replicas import ReplicaSet
+from ..replication.replication import Replication
 from ..runtime.clock import Clock
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import WriteBatch
 from ..storage.replica_records import GONE, HEALTHY
-from .checks import (
-    Checking,
-    DamagedPart,
-    RecordCount,
-    ScrubFinding,
-    ScrubStep,
-    check_group,
-    check_log_and_vote,
-    check_node_records,
-    is_damaged,
-)
+from .group_checks import check_group, portion_rows
+from .live_sweep import LiveSweep
+from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, ScrubPass, ScrubRecord, Stage
+from .steps import Checking, DamagedPart, ScrubFinding, ScrubStep
+from .sweep import SWEEP_KEY
 
 FIRST_PASS_DELAY_S = 60.0
 """The time from the start of the process to the first scrub in the background."""
@@ -127,8 +121,7 @@ class Scrubber:
         self,
         *,
         context: NodeContext,
-        replica_set: ReplicaSet,
-        latency: CommandLatency,
+        replication: Replication,
         claims: ClaimChecks,
         bytes_per_s: int,
         wall_clock_ms: Callable[[], int],
@@ -139,8 +132,13 @@ class Scrubber:
         """Damaged records that were found since the process started."""
         self.claims = claims
         self._engine = context.engine
-        self._replica_set = replica_set
-        self._latency = latency
+        self._replica_set = replication.replica_set
+        self._latency = replication.command_latency
+        live_sweep = partial(
+            LiveSweep, engine=context.engine, replica_set=replication.replica_set, write_loop=replication.write_loop
+        )
+        self._background_sweep = live_sweep(is_stored=True)
+        self._requested_sweep = live_sweep(is_stored=False)
         self._store = context.topology_store
         self._clock = context.clock
         self._log = context.log
@@ -172,8 +170,14 @@ class Scrubber:
         self._log_damage(Damage(None, f"the node's record {name}: {error}", "discarded"))
 
     def start(self) -> None:
-        """Called when the replicas are open, also if `run` is not. Raises EngineFailed."""
+        """Called when the replicas are open and have applied nothing yet, also if `run` is not. Raises EngineFailed."""
         self.claims.recall(self._duplicates_to_recall)
+        position = self._background.position
+        if self._bytes_per_s and position.stage == Stage.ROWS:
+            try:
+                self._background_sweep.resume(position.group)
+            except Damaged as error:
+                self.report_discarded("scrub-sweep", error)
         self.save()  # a node that never gets to a scrub must age too
 
     def save(self) -> None:
@@ -185,7 +189,7 @@ class Scrubber:
             background=replace(self._background, unreported_damage=[]),  # the log has it
             duplicates=tuple(self.claims.duplicates[:DUPLICATES_SAVED_MAX]),
         )
-        self._engine.write(WriteBatch({SCRUB_KEY: record.encode()}))
+        self._engine.write(WriteBatch({SCRUB_KEY: record.encode(), SWEEP_KEY: self._background_sweep.encode()}))
         self._saved_at = self._clock.now()
 
     async def _save_durably(self) -> None:
@@ -253,6 +257,7 @@ class Scrubber:
                         yield scrub_pass
             yield scrub_pass
         finally:
+            self._requested_sweep.discard()
             self._requested = None
             self._is_free.set()
 
@@ -262,7 +267,7 @@ class Scrubber:
         started_at = self._clock.now() - scrub_pass.seconds
         groups = sorted(group for group in self._replica_set.records if group >= scrub_pass.position.group)
         for group in (None, *groups):
-            async with aclosing(self._checks_of(scrub_pass, group)) as steps:
+            async with aclosing(self._checks_of(scrub_pass, group, portion_rows(bytes_per_s))) as steps:
                 resumed_at = self._clock.now()
                 async for step in steps:
                     # A slice of claims waits for other nodes, which takes no time of the loop.
@@ -288,10 +293,12 @@ class Scrubber:
         days = max(0, int(scrub_pass.seconds / DAY_S))
         return HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)]
 
-    async def _checks_of(self, scrub_pass: ScrubPass, group: int | None) -> AsyncGenerator[ScrubStep, None]:
+    async def _checks_of(
+        self, scrub_pass: ScrubPass, group: int | None, rows_max: int
+    ) -> AsyncGenerator[ScrubStep, None]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""
         checking = Checking(self._engine.snapshot, self._clock.now)
-        for check, record in self._local_checks(checking, scrub_pass, group):
+        for check, record in self._local_checks(checking, scrub_pass, group, rows_max):
             with closing(check):
                 while (step := checking.next_step(check)) is not None and self._has_rows_of(group, record):
                     for finding in step.findings:
@@ -329,17 +336,20 @@ class Scrubber:
         )
 
     def _local_checks(
-        self, checking: Checking, scrub_pass: ScrubPass, group: int | None
+        self, checking: Checking, scrub_pass: ScrubPass, group: int | None, rows_max: int
     ) -> Iterator[tuple[Sliced[None], ReplicaRecord | None]]:
         """Those of one group, or of the node's own records. That of the rows comes with the record of their replica."""
         if group is None:
             yield check_node_records(checking), None
             return
         record = self._replica_set.records[group]
+        sweep = self._background_sweep if scrub_pass is self._background else self._requested_sweep
         if record.status == HEALTHY and scrub_pass.enter(group, Stage.ROWS):
-            counted = RecordCount()
-            yield check_group(checking, group, counted, scrub_pass.position.rest), record
-            scrub_pass.groups_uncounted += not counted.is_one_view
+            yield check_group(checking, sweep.of(group), rows_max), record
+            sweep.discard()
+            scrub_pass.enter(group, Stage.LOG)
+            if scrub_pass is self._background:
+                self.save()  # the next write outdates the stored sweep, and a crash would then repeat the whole group
         if record.status != GONE and scrub_pass.enter(group, Stage.LOG):
             yield check_log_and_vote(checking, group, scrub_pass.position.rest), None
 
@@ -373,7 +383,7 @@ class Scrubber:
             return "rebuilding from another replica" if is_rebuilding else "kept: there is no other copy"
         if not is_damaged(self._engine, finding.stored_key):
             return None
-        if finding.stored_key == SCRUB_KEY:
+        if finding.stored_key in (SCRUB_KEY, SWEEP_KEY):
             self.save()
             return REWRITTEN
         if finding.stored_key.startswith(TALLY_PREFIX):  # its next change stores it again, or the next start counts it

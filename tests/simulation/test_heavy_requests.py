@@ -22,7 +22,8 @@ from ringhold.node.gateway.routing.router import Router
 from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.replication import applier
 from ringhold.node.replication.leader_transfer import DRAINING
-from ringhold.node.scrub import checks
+from ringhold.node.scrub.group_checks import check_group
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine import rehearsal
 from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
@@ -413,10 +414,10 @@ async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
         engine, records, findings = made.machines[0].engine, 0, []
         derived.sums.clear()
         group = group_of_partition(partition_of(b"{a}", PARTITIONS))
-        for step in steps_of(checks.check_group, engine, group, counted := checks.RecordCount()):
+        for step in steps_of(check_group, engine, Sweep(group)):
             records, findings = records + step.records, [*findings, *step.findings]
             await asyncio.sleep(0)
-    assert (findings, counted.keys, sum(derived.sums)) == ([], 5, 5 * 32)
+    assert (findings, sum(derived.sums)) == ([], 5 * 32)
     assert 5 * 32 * 10 < records < 5 * 32 * 10 + 20
     assert max(derived.sums) <= ARRAYS_PER_SLICE + 1
 

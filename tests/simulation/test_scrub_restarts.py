@@ -11,8 +11,9 @@ from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.indexes import claim_audit
-from ringhold.node.scrub import checks, scrubber
+from ringhold.node.scrub import group_checks, node_checks, scrubber
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord, Stage
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.storage.keyspace import Kind
 
 pytestmark = pytest.mark.long
@@ -36,7 +37,8 @@ async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
     """No process lives long enough for a single range, and half a range is not mistaken for missing rows."""
     monkeypatch.setattr(scrubber, "FIRST_PASS_DELAY_S", 0)
     monkeypatch.setattr(scrubber, "SAVE_INTERVAL_S", 0)
-    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 4_096)
+    monkeypatch.setattr(node_checks, "CHECKED_ROW_WORK", 4_096)
+    monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 8)
     monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 8)
     monkeypatch.setattr(machines, "SCRUB_BYTES_PER_S", 0)
     async with cluster(1) as made:
@@ -67,24 +69,23 @@ async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
 
 
 @virtual_time
-async def test_a_check_continues_after_any_slice_with_exactly_the_other_rows(monkeypatch):
-    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 16_384)
+async def test_a_check_continues_after_any_slice_with_exactly_the_other_rows():
     async with cluster(1) as made:
         await built(node := made.node(0))
         await store(node, numbered(24))
 
-        def slices(group, rest):
-            steps = list(steps_of(checks.check_group, made.machines[0].engine, group, checks.RecordCount(), rest))
-            assert not any(step.findings for step in steps)
-            return [step for step in steps if step.rest]
+        def slices(sweep):
+            for step in steps_of(group_checks.check_group, made.machines[0].engine, sweep, 2):
+                assert not step.findings
+                yield step.records, Sweep.decode(sweep.encode())
 
         kinds = set()
         for group in node.groups.group_ids:
-            whole = slices(group, None)
-            for done, step in enumerate(whole, 1):
-                kinds.add(step.rest.start[0])
-                left = sum(each.records for each in whole[done:])
-                assert sum(each.records for each in slices(group, step.rest)) == left
+            whole = list(slices(Sweep(group)))
+            for done, (_, sweep) in enumerate(whole, 1):
+                kinds.update(sweep.kinds[:1])
+                left = sum(records for records, _ in whole[done:])
+                assert sum(records for records, _ in slices(sweep)) == left + 1  # the state is read again
         assert kinds >= {Kind.ROW, Kind.INDEX, Kind.CATALOG, Kind.CLAIM}
 
 

@@ -1,6 +1,8 @@
 """The checks of a scrub on one replica, without its throttle and its repairs."""
 
-from ringhold.node.scrub.checks import Checking, RecordCount, check_group
+from ringhold.node.scrub.group_checks import check_group
+from ringhold.node.scrub.steps import Checking
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.storage.engine import Engine
 
 
@@ -11,5 +13,5 @@ def steps_of(check, engine: Engine, *arguments, now=lambda: 0.0):
 
 
 def damage_in(engine: Engine, group: int) -> list[str]:
-    steps = steps_of(check_group, engine, group, RecordCount())
+    steps = steps_of(check_group, engine, Sweep(group))
     return [finding.description for step in steps for finding in step.findings]

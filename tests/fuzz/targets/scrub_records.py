@@ -1,10 +1,11 @@
-"""The record with which a scrub continues after a restart. Its checksum is right."""
+"""The records with which a scrub continues after a restart. Their checksums are right."""
 
 import json
 
 from fuzz.choices import Choices
 
 from ringhold.node.scrub.progress import ScrubPass, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.scrub.sweep import Sweep, listed_entries
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.storage.keyspace import Kind, kind_range
 
@@ -14,6 +15,26 @@ DOCUMENT = json.loads(verify_checksum(RECORD.encode()))
 
 
 def check(data: bytes) -> None:
+    check_record(data)
+    check_sweep(data)
+    listed_entries(1, [(b"any key", data)])
+
+
+def check_sweep(data: bytes) -> None:
+    """It is refused as damaged, or it can move on and be stored again."""
+    choices = Choices(data)
+    payload = bytearray(verify_checksum(Sweep(1, rest=kind_range(Kind.ROW, 1)).encode()))
+    start = choices.byte()
+    payload[start : start + choices.byte()] = choices.rest()
+    try:
+        sweep = Sweep.decode(add_checksum(bytes(payload)))
+    except Damaged:
+        return
+    sweep.end_kind()
+    assert Sweep.decode(sweep.encode()) == sweep
+
+
+def check_record(data: bytes) -> None:
     """It is refused as damaged, or it has an age and can be stored again."""
     try:
         record = ScrubRecord.decode(add_checksum(Choices(data).json_text(DOCUMENT)))

@@ -73,7 +73,7 @@ from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.spread import Spread
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.runtime.slices import Slice
-from ringhold.node.scrub import checks, scrubber
+from ringhold.node.scrub import record_checks, scrubber
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.brake import Brake
 from ringhold.node.snapshots.changed_keys import ChangedKeys
@@ -148,7 +148,7 @@ BRANCHES_TRANSACT = method(Branches.transact)
 BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
 BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
 CHANGED_KEYS_TAKE = method(ChangedKeys.take)
-CHECKS_DERIVATION_PROBLEM = used_by(checks, checks.derivation_problem)
+CHECKS_DERIVATION_PROBLEM = used_by(record_checks, record_checks.derivation_problem)
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")

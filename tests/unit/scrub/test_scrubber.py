@@ -26,16 +26,18 @@ from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_
 from ringhold.node.replication.log_summary import load_summary
 from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.scrub import checks
-from ringhold.node.scrub.checks import is_damaged
+from ringhold.node.scrub import group_checks, node_checks
+from ringhold.node.scrub.node_checks import is_damaged
 from ringhold.node.scrub.progress import Damage, ScrubPass
 from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Scrubber
+from ringhold.node.scrub.steps import DamagedPart
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.operations import encode_set
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import Engine, EngineView, ViewClosed, WriteBatch
+from ringhold.node.storage.engine import Engine, WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.placement import initial_topology
@@ -66,8 +68,7 @@ def scrubber(
     )
     scrubs = Scrubber(
         context=context,
-        replica_set=replication.replica_set,
-        latency=replication.command_latency,
+        replication=replication,
         claims=NoUniqueIndexes(),
         bytes_per_s=bytes_per_s,
         wall_clock_ms=lambda: int(1000 * LoopClock().now()),
@@ -327,62 +328,17 @@ def test_concurrent_writes_are_not_reported_as_damage(seeds: range) -> None:
         simulate(scrub_during_writes(seed))
 
 
-class ClosingEngine(MemoryEngine):
-    """Closes each view after six scans."""
-
-    def snapshot(self) -> EngineView:  # type: ignore[override]
-        view = super().snapshot()
-        left = iter(range(6))
-        whole = view.scan
-
-        def scan(start: bytes, end: bytes, **options: int) -> list[tuple[bytes, bytes]]:
-            if next(left, None) is None:
-                raise ViewClosed("kept for too long")
-            return whole(start, end, **options)
-
-        view.scan = scan  # type: ignore[method-assign]
-        return view
-
-
-@pytest.mark.long
 @virtual_time
-async def test_a_group_whose_view_was_closed_is_verified_but_not_counted() -> None:
-    """Damage is still found, and the result says that the group was not counted."""
-    engine = ClosingEngine()
+async def test_a_slow_scrub_verifies_counters_without_keeping_a_view() -> None:
+    """The engine would have to keep all replaced data for an open view."""
+    engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
-        await fill(replication, 300)
-        scrub_pass = await scrubbed(engine, replication)
-        assert (scrub_pass.damage_found, scrub_pass.groups_uncounted) == (0, 1)
-        flip_bit(engine, row(b"key:299"))
-        assert "b'key:299'" in (await scrubbed(engine, replication)).unreported_damage[0].description
-
-
-@pytest.mark.long
-@virtual_time
-async def test_a_slow_scrub_keeps_no_view_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The engine keeps replaced data for an open view, so a slow scrub does not count large groups."""
-    engine, opened = MemoryEngine(), dict[float, float]()
-    real = engine.snapshot
-
-    def snapshot() -> EngineView:
-        view, at = real(), LoopClock().now()
-        close = view.close
-
-        def closing() -> None:
-            opened[at] = max(opened.get(at, 0.0), LoopClock().now() - at)
-            close()
-
-        view.close = closing  # type: ignore[method-assign]
-        return view
-
-    async with leading_groups(engine, [GROUP]) as replication:
-        await fill(replication, 300)
-        monkeypatch.setattr(engine, "snapshot", snapshot)
-        scrub_pass = await scrubbed(engine, replication, bytes_per_s=0)
-        assert scrub_pass.groups_uncounted == 0
-        opened.clear()
-        assert (await scrubbed(engine, replication, bytes_per_s=50_000)).groups_uncounted == 1
-        assert max(opened.values()) <= checks.COUNT_S_MAX + 2
+        await propose(replication, GROUP, *(set_of(b"%d" % number, b"v") for number in range(70)), request_id=b"r")
+        replace(engine, row(b"42"), None)
+        async for scrub_pass in scrubber(engine, replication).scrub(10_000):
+            assert (engine._rows.open_views, scrub_pass.groups_uncounted) == (0, 0)
+        (found,) = scrub_pass.unreported_damage
+        assert found.description == "the group should have 70 records of 200 bytes but has 69 of 197"
 
 
 @virtual_time
@@ -392,7 +348,7 @@ async def test_a_slice_is_small_for_records_of_any_size() -> None:
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 100)
         await fill(replication, 20, value=bytes(300_000))
-        steps = list(steps_of(checks.check_group, engine, GROUP, checks.RecordCount()))
+        steps = list(steps_of(group_checks.check_group, engine, Sweep(GROUP), 32))
     assert max(step.records for step in steps) <= 32
     assert sorted(step.bytes for step in steps)[-10] < 1_000_000
 
@@ -401,9 +357,9 @@ async def test_a_slice_is_small_for_records_of_any_size() -> None:
 async def test_large_rows_are_decoded_one_by_one_and_none_is_skipped():
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
-        await fill(replication, 5, value=bytes(checks.DECODED_BYTES_MAX))
-        check = checks.content_check(len, checks.DamagedPart.ROWS, repr)
-        steps = steps_of(checks.check_range, engine, keyspace.kind_range(keyspace.Kind.ROW, GROUP), check)
+        await fill(replication, 5, value=bytes(node_checks.DECODED_BYTES_MAX))
+        check = node_checks.content_check(len, DamagedPart.ROWS, repr)
+        steps = steps_of(node_checks.check_range, engine, keyspace.kind_range(keyspace.Kind.ROW, GROUP), check)
         assert [step.records for step in steps] == [1] * 5
 
 
@@ -423,7 +379,8 @@ async def test_the_read_rate_is_limited() -> None:
 async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A requested one keeps to its rate."""
     monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
-    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 16_384)
+    monkeypatch.setattr(node_checks, "CHECKED_ROW_WORK", 16_384)
+    monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 2)
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 50)
@@ -446,7 +403,7 @@ async def test_a_background_scrub_with_slow_reads_leaves_the_loop_to_requests(mo
     loop, engine, reads_s = asyncio.get_running_loop(), MemoryEngine(), []
 
     def check_slowly(*arguments):
-        for step in checks.check_group(*arguments):
+        for step in group_checks.check_group(*arguments):
             reads_s.append(0.05)
             loop.spend(0.05)
             yield step

@@ -3,10 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from itertools import count
 
 import pytest
-from support.scrubbing import damage_in, steps_of
+from support.scrubbing import damage_in
 from support.small_cluster import NOT_SENT, REQUEST_LOST, SmallCluster, small_cluster
 from support.transacting import abandon, declare, lose, states, transact
 from support.virtual_time import virtual_time
@@ -14,7 +13,6 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.scrub.checks import COUNT_S_MAX, RecordCount, check_counted_rows
 from ringhold.node.statemachine.catalog import FAILED, encode_index_command, load_catalog
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.checksums import add_checksum
@@ -77,23 +75,6 @@ async def test_each_kind_of_row_is_read_and_counted() -> None:
         first, second = damage_in(engine, group)
         assert "unique index" in first
         assert second.startswith(f"the prepared parts should have {state.prepared_bytes} bytes")
-
-
-@pytest.mark.long
-@virtual_time
-async def test_rows_are_verified_if_they_cannot_be_counted_in_time() -> None:
-    """The group then counts as uncounted."""
-    async with open_transaction() as cluster:
-        engine, key, stored = row_of(cluster, Kind.CLAIM)
-        write(engine, key + b"more", stored[:-1])
-        counted, times = RecordCount(), count(0, COUNT_S_MAX * 0.6)
-        steps = list(
-            steps_of(check_counted_rows, engine, group_of(key), Kind.CLAIM, counted, None, now=lambda: next(times))
-        )
-        assert ([each.stored_key for step in steps for each in step.findings], counted.is_one_view) == (
-            [key + b"more"],
-            False,
-        )
 
 
 @virtual_time

@@ -8,7 +8,8 @@ from support.record_group import GROUP, START_MS, Group
 from support.scrubbing import steps_of
 
 from ringhold.api.limits import KIB
-from ringhold.node.scrub.checks import RecordCount, check_group
+from ringhold.node.scrub.group_checks import check_group
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 from ringhold.node.statemachine.encoding import Outcome, Verdict, decode_row
@@ -176,7 +177,7 @@ def test_a_scrub_reads_owned_outcomes_and_shares(damaged: int, what: str) -> Non
     run(group, BOB, ADD)
     batch.changes.update({**group.rows.rows, group.dedupe_keys()[damaged]: add_checksum(b"\x83ann")})
     engine.write(batch)
-    steps = steps_of(check_group, engine, GROUP, RecordCount())
+    steps = steps_of(check_group, engine, Sweep(GROUP))
     (finding,) = [finding for step in steps for finding in step.findings]
     assert finding.description.startswith(what)
 

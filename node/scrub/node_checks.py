@@ -1,0 +1,108 @@
+"""Verifies the data that is not replicated state: Raft logs, votes, and the node's own records."""
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import Any, TypeAlias
+
+from ...api._internal.keys import prefix_end
+from ...api._internal.slicing import Sliced, per_slice
+from ...api.limits import KIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry, LogSummary, ReplicaRecord
+from ..storage import keyspace
+from ..storage.checksums import Damaged, verify_checksum
+from ..storage.engine import Engine, Row
+from ..storage.keyspace import Bounds, Kind
+from .progress import unread
+from .steps import Checking, DamagedPart, Decode, ScrubFinding, ScrubStep, check_single, occupied, parse, size_of
+
+CHECKED_ROW_WORK = KIB
+
+DECODED_BYTES_MAX = 256 * KIB
+"""In one slice. Only protobuf decodes these rows."""
+
+CheckRows: TypeAlias = Callable[[Sequence[Row]], ScrubStep]
+
+
+def check_log_and_vote(checking: Checking, group: int, rest: Bounds | None) -> Sliced[None]:
+    """Verify the log, the vote and the record that every replica has."""
+    vote, replica = keyspace.vote_key(group), keyspace.replica_key(group)
+    with closing(checking.open_view()) as view:
+        size = sum(len(view.get(key) or b"") for key in (vote, replica))
+        findings = [
+            *check_single(view, vote, HardState.FromString, DamagedPart.VOTE, "the vote"),
+            *check_single(view, replica, ReplicaRecord.FromString, DamagedPart.REPLICA, "the record of the replica"),
+        ]
+    yield checking.report(ScrubStep(2, size, findings))
+    summary = keyspace.log_summary_key(group)
+    check_summary = content_check(LogSummary.FromString, DamagedPart.LOG, lambda _: "the summary of the log")
+    with closing(checking.open_view()) as view:
+        stored = view.get(summary)
+    if stored is not None:
+        yield checking.report(check_summary([(summary, stored)]))
+    check_entries = content_check(
+        LogEntry.FromString,
+        DamagedPart.LOG,
+        lambda stored_key: f"entry {keyspace.split_log_key(stored_key)[1]} of the log",
+    )
+    yield from check_range(checking, keyspace.kind_range(Kind.LOG, group), check_entries, rest)
+
+
+def check_node_records(checking: Checking) -> Sliced[None]:
+    """Verify the checksums of the node's own records."""
+    start = keyspace.node_key("")
+    yield from check_range(checking, Bounds(start, prefix_end(start)), check_node_rows)
+
+
+def check_range(checking: Checking, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> Sliced[None]:
+    """Verify all rows that a range contains now. Each slice has its own view."""
+    with closing(checking.open_view()) as view:
+        start, end = occupied(view, unread(bounds, rest))
+    while True:
+        with closing(checking.open_view()) as view:
+            rows = view.scan(start, end, limit=per_slice(CHECKED_ROW_WORK), bytes_max=DECODED_BYTES_MAX)
+        if not rows:
+            return
+        start = rows[-1][0] + b"\x00"
+        yield checking.report(check(rows)._replace(rest=Bounds(start, end)))
+
+
+def content_check(decode: Decode[Any], part: DamagedPart, name_of: Callable[[bytes], str]) -> CheckRows:
+    """A check that each row can be decoded. `name_of` names a row by its stored key."""
+
+    def check(rows: Sequence[Row]) -> ScrubStep:
+        problems = [(stored_key, parse(stored, decode)) for stored_key, stored in rows]
+        findings = [
+            ScrubFinding(part, f"{name_of(stored_key)}: {problem}", stored_key)
+            for stored_key, problem in problems
+            if isinstance(problem, str)
+        ]
+        return ScrubStep(len(rows), size_of(rows), findings)
+
+    return check
+
+
+def check_node_rows(rows: Sequence[Row]) -> ScrubStep:
+    """Verify the node's own records. An empty record is valid: its presence is its content."""
+    findings: list[ScrubFinding] = []
+    for stored_key, stored in rows:
+        problem = checksum_problem(stored) if stored else ""
+        if problem:
+            name = stored_key[1:].decode(errors="replace")
+            findings.append(ScrubFinding(DamagedPart.NODE, f"the node's record {name}: {problem}", stored_key))
+    return ScrubStep(len(rows), size_of(rows), findings)
+
+
+def is_damaged(engine: Engine, stored_key: bytes) -> bool:
+    """Whether the value of a key is damaged or missing now. Reads the engine itself and not its cache."""
+    with closing(engine.snapshot()) as view:
+        stored = view.get(stored_key)
+    return stored is None or bool(checksum_problem(stored))
+
+
+def checksum_problem(stored: bytes) -> str:
+    """The reason why a checksum is wrong. Empty if it is right."""
+    try:
+        verify_checksum(stored)
+    except Damaged as error:
+        return str(error)
+    return ""
