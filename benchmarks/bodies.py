@@ -1,14 +1,19 @@
 """Encodes the requests that the load generators send, for keys whose leaders are known."""
 
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from struct import Struct
 
-from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ringhold.ring.hashing import partition_of
 
 VALUE = bytes(range(100))
 INDEX = "colour"
 INDEX_VALUE = b"red"
+DOCUMENT_PREFIX = b"doc/"
+DOCUMENT_FILTER = {"state": "open"}
+DOCUMENT = json.dumps(DOCUMENT_FILTER | {"note": "n" * 71}).encode()
+"""A JSON value of 100 bytes, for queries on a declared index."""
 
 _FRAME_HEADER = Struct(">BI").pack
 
@@ -75,8 +80,8 @@ def set_request(key: bytes, value: bytes = VALUE) -> kv_pb2.SetRequest:
     return kv_pb2.SetRequest(key=key, value=value)
 
 
-def batch_request(keys: Sequence[bytes]) -> kv_pb2.BatchRequest:
-    return kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=set_request(key)) for key in keys])
+def batch_request(keys: Sequence[bytes], value: bytes = VALUE) -> kv_pb2.BatchRequest:
+    return kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=set_request(key, value)) for key in keys])
 
 
 def indexed_batch(keys: Sequence[bytes], value: bytes = INDEX_VALUE) -> kv_pb2.BatchRequest:
@@ -85,6 +90,20 @@ def indexed_batch(keys: Sequence[bytes], value: bytes = INDEX_VALUE) -> kv_pb2.B
     for operation in request.operations:
         operation.set.indexes.add(name=INDEX, value=value)
     return request
+
+
+def query_request(wanted: Mapping[str, str], prefix: bytes, limit: int) -> queries_pb2.QueryRequest:
+    return queries_pb2.QueryRequest(criteria={"filter": json.dumps(wanted), "prefix": prefix}, limit=limit)
+
+
+def path_of(method: str) -> str:
+    """The gRPC path of Query or of a method of the service KV.
+
+    >>> path_of("Get"), path_of("Query")
+    ('/ringhold.v1.KV/Get', '/ringhold.v1.Queries/Query')
+    """
+    service = "Queries" if method == "Query" else "KV"
+    return f"/ringhold.v1.{service}/{method}"
 
 
 def page_request(limit: int, value: bytes = INDEX_VALUE) -> kv_pb2.GetByIndexRequest:

@@ -20,8 +20,9 @@ from google.protobuf.message import Message
 
 from ringhold.api._internal.wire.commands import REQUEST_ID_BYTES
 from ringhold.api.client._core.access import credentials, new_token, token_operation
+from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.admin import quota_sums
 from ringhold.node.replication.tallies import Tallies
 from ringhold.node.runtime.clock import LoopClock
@@ -33,7 +34,19 @@ from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.access import AccessRules, Grant, Right, Role, User
 from ringhold.ring.topology import Quota
 
-from .bodies import VALUE, batch_request, get_request, indexed_batch, key_of, page_request, set_request
+from .bodies import (
+    DOCUMENT,
+    DOCUMENT_FILTER,
+    DOCUMENT_PREFIX,
+    VALUE,
+    batch_request,
+    get_request,
+    indexed_batch,
+    key_of,
+    page_request,
+    query_request,
+    set_request,
+)
 from .callgrind import mark
 from .errors import BenchmarkFailed
 from .in_process import ClusterSize, InProcessCluster, NodeServer, in_process_cluster
@@ -55,6 +68,9 @@ WINDOW_S = 0.6
 
 SETTLE_S = 0.15
 """Virtual time in which followers complete their deferred work."""
+
+BUILD_S = 5.0
+"""Virtual time in which an index without records becomes ready on all nodes."""
 
 RUNS = 4
 """An operation runs 4 * `count` times in all: `count` to warm up, then `count`, then twice `count`."""
@@ -232,7 +248,26 @@ def batches(flight: int) -> Prepare:
 
 
 async def pages(cluster: InProcessCluster, count: int) -> RunOperations:
-    """The first page of an index query, from all nodes in turn."""
+    """The first page of a Query on a declared index, from all nodes in turn. Raises BenchmarkFailed."""
+    first_node = cluster.node_ids[0]
+    declaration = create_request("documents", DOCUMENT_PREFIX, list(DOCUMENT_FILTER))
+    await cluster.nodes[first_node].indexes.create(declaration, asyncio.get_running_loop().time() + BUILD_S)
+    await asyncio.sleep(BUILD_S)
+    for first in range(0, PAGE_RECORDS, BATCH_KEYS):
+        keys = [DOCUMENT_PREFIX + key_of(number) for number in range(first, first + BATCH_KEYS)]
+        answer = await cluster.call(first_node, "Batch", batch_request(keys, DOCUMENT))
+        check_no_failures(kv_pb2.BatchResponse.FromString(answer))
+    request = query_request(DOCUMENT_FILTER, DOCUMENT_PREFIX, PAGE_LIMIT).SerializeToString()
+    calls = [Call(server.method("Query"), request) for server in cluster.servers.values()]
+    for call in calls:
+        page = queries_pb2.QueryResponse.FromString(await call.method(request))
+        if len(page.records) != PAGE_LIMIT:
+            raise BenchmarkFailed(f"a page has {len(page.records)} of {PAGE_LIMIT} records")
+    return in_flight(calls, 1)
+
+
+async def key_pages(cluster: InProcessCluster, count: int) -> RunOperations:
+    """The first page of keys of a GetByIndex on explicit entries, from all nodes in turn."""
     for first in range(PAGE_RECORDS_FROM, PAGE_RECORDS_FROM + PAGE_RECORDS, BATCH_KEYS):
         keys = [key_of(number) for number in range(first, first + BATCH_KEYS)]
         answer = await cluster.call(cluster.node_ids[0], "Batch", indexed_batch(keys))
@@ -304,7 +339,8 @@ OPERATIONS: Mapping[str, Operation] = {
     "batch": Operation(
         f"key of a batch of {BATCH_KEYS}, {BATCHES} in flight", 12, batches(BATCHES), per_run=BATCH_KEYS
     ),
-    "page": Operation(f"page of {PAGE_LIMIT} of {PAGE_RECORDS:,} matches", 15, pages),
+    "page": Operation(f"Query for {PAGE_LIMIT} of {PAGE_RECORDS:,} matches", 15, pages),
+    "key_page": Operation(f"GetByIndex for {PAGE_LIMIT} of {PAGE_RECORDS:,} keys", 15, key_pages),
     "apply": Operation("Set applied by the state machine", 300, applications, on_each_engine=False, in_window=False),
     "idle": Operation("a second without client calls", 2, idling, on_each_engine=False, in_window=False),
     "set_anywhere_32": Operation("Set of any key at its leader, 32 in flight", KEYS_ANYWHERE, sets_anywhere(32)),

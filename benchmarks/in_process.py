@@ -47,7 +47,7 @@ from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
-from ringhold.node.server.methods import KV, METHODS
+from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.node.server.metrics.observer import RequestObserver
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.engine import Engine
@@ -61,7 +61,7 @@ from ringhold.ring.hashing import partition_of
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import NO_ACCESS_RULES, Topology, group_of_partition
 
-from .bodies import key_of
+from .bodies import key_of, path_of
 from .errors import BenchmarkFailed
 from .servers import NODES
 from .virtual_loop import THREAD_S
@@ -238,8 +238,9 @@ class NodeServer:
             clock=clock,
         )
         backends: Any = SimpleNamespace(gateway=node.gateway, secrets=ClusterSecrets([b"secret"]))
+        methods = [method for name, method in METHODS.items() if name.startswith((KV, f"{QUERIES}/Query"))]
         dispatcher = dispatcher_type(
-            handlers={method: method.handler(backends) for name, method in METHODS.items() if name.startswith(KV)},
+            handlers={method: method.handler(backends) for method in methods},
             check_ready=node.check_ready,
             cluster_id=lambda: node.topology_store.cluster_id,
             limits=limits,
@@ -251,11 +252,12 @@ class NodeServer:
         self._topology_store = node.topology_store
         self._credentials = credentials
         self._context = CallContext()
-        (self._service,) = client_services(dispatcher)
+        self._services = client_services(dispatcher)
 
     def method(self, name: str) -> Callable[[bytes], Any]:
         """A coroutine function that returns the encoded answer to an encoded request. It raises BenchmarkFailed."""
-        handler: Any = self._service.service(CallDetails(f"/{KV}/{name}"))
+        handlers = (each.service(CallDetails(path_of(name))) for each in self._services)
+        handler: Any = next(each for each in handlers if each is not None)
         answer, context = handler.unary_unary, self._context
         cluster_id = (CLUSTER_ID_KEY, self._topology_store.cluster_id)
         context.metadata = (("user-agent", "grpc-python"), *self._credentials, cluster_id)

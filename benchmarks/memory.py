@@ -12,6 +12,7 @@ import socket
 import sys
 import tempfile
 import time
+from base64 import b64encode
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
@@ -22,12 +23,14 @@ from random import Random
 import grpc
 from google.protobuf.message import Message
 
+from ringhold import Client
 from ringhold.api._internal.wire.channels import open_async_channel, raise_if_cancelled
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.runtime.descriptors import limit_descriptors
 
+from .bodies import path_of, query_request
 from .errors import BenchmarkFailed
 from .servers import Cluster, Server, samples_of
 from .unfinished import HTTP2_BEGINNING, leave_unfinished
@@ -36,11 +39,10 @@ RESULTS = Path(__file__).with_name("results")
 CALLERS = 512
 CONNECTIONS = 4
 RECORDS = 192
-VALUE = Random(1).randbytes(1_000_000)
+VALUE = b'{"kind":"x","other":"x","note":"%s"}' % b64encode(Random(1).randbytes(750_000))
 DEADLINE_S, PAUSE_S = 10.0, 0.1
 OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
 WATCHES_BEGIN_S, SETTLE_S_MAX = 2.0, 20.0
-INDEXES = [{"name": "all", "value": b"x"}]
 
 
 def key(number: int) -> bytes:
@@ -50,7 +52,7 @@ def key(number: int) -> bytes:
 
 
 def large_set(number: int) -> kv_pb2.SetRequest:
-    return kv_pb2.SetRequest(key=key(number), value=VALUE, indexes=INDEXES)
+    return kv_pb2.SetRequest(key=key(number), value=VALUE)
 
 
 def batch_of(kind: str, count: int, number: int, **fields: object) -> kv_pb2.BatchRequest:
@@ -68,8 +70,8 @@ def transaction(number: int) -> kv_pb2.TransactRequest:
     return kv_pb2.TransactRequest(then=[*({"get": {"key": each}} for each in keys[:2]), *touches])
 
 
-def query(_: int, **fields: object) -> kv_pb2.GetByIndexRequest:
-    return kv_pb2.GetByIndexRequest(index="all", equals=b"x", limit=1_000, with_records=True, **fields)
+def query(_: int, **conditions: str) -> queries_pb2.QueryRequest:
+    return query_request({"kind": "x", **conditions}, b"large/", limit=1_000)
 
 
 Request = tuple[str, Callable[[int], Message]]
@@ -77,12 +79,12 @@ SETS: Request = "Set", large_set
 REQUESTS: Mapping[str, Request] = {
     "Sets of 1 MB": SETS,
     "Gets of 1 MB": ("Get", lambda number: kv_pb2.GetRequest(key=key(number))),
-    "batches of 3 Sets of 1 MB": ("Batch", partial(batch_of, "set", 3, value=VALUE, indexes=INDEXES)),
+    "batches of 3 Sets of 1 MB": ("Batch", partial(batch_of, "set", 3, value=VALUE)),
     "batches of 1,000 Sets of 3 kB": ("Batch", small_sets),
     "batches of 100 Gets of 1 MB": ("Batch", partial(batch_of, "get", 100)),
     "scans": ("Scan", lambda _: kv_pb2.ScanRequest(prefix=b"large/", limit=1_000)),
-    "queries with records": ("GetByIndex", query),
-    "queries with a condition": ("GetByIndex", partial(query, where=[{"index": "other", "equals": b"y"}])),
+    "queries with records": ("Query", query),
+    "queries with a condition": ("Query", partial(query, other="y")),
     "transactions over 7 MB": ("Transact", transaction),
 }
 
@@ -129,7 +131,7 @@ class Loads:
 
     async def _once(self, channel: grpc.aio.Channel, method: str, encoded: bytes, timeout: float = DEADLINE_S) -> bool:
         try:
-            await channel.unary_unary(f"/ringhold.v1.KV/{method}")(encoded, timeout=timeout)
+            await channel.unary_unary(path_of(method))(encoded, timeout=timeout)
         except grpc.aio.AioRpcError as error:
             self.results[from_rpc_error(error).reason] += 1
             await asyncio.sleep(PAUSE_S)
@@ -254,6 +256,8 @@ def highest_peak_bytes(engine: str, budget_mib: int, seconds: float, only: str =
         Cluster(Path(run), engine, options=["--memory-bytes", str(budget_mib * MIB)]) as cluster,
     ):
         cluster.wait_until_ready()
+        with Client(cluster.addresses) as client:
+            client.create_index("by_kind", prefix="large/", fields=["kind"])
         return asyncio.run(measure(cluster, seconds, only))
 
 

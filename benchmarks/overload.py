@@ -21,8 +21,9 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from ringhold.api.client import AsyncClient, Client
+from ringhold.api.client import AsyncClient, Client, Set
 
+from .bodies import DOCUMENT, DOCUMENT_FILTER, DOCUMENT_PREFIX, key_of
 from .overload_callers import (
     BATCH_SETS,
     CALLERS,
@@ -36,6 +37,7 @@ from .overload_callers import (
     batch_of,
 )
 from .servers import Cluster
+from .versus.drivers import raise_errors
 
 CAPACITY_CALLERS = 48
 CAPACITY_S = 3.0
@@ -297,7 +299,9 @@ def run(options: argparse.Namespace) -> Runs:
         cluster.wait_until_ready()
         with Client(cluster.addresses, timeout=60) as client:
             for number in range(KEYS // BATCH_SETS):
-                client.batch(batch_of(number))
+                raise_errors(client.batch(batch_of(number)))
+            client.create_index("documents", prefix=DOCUMENT_PREFIX, fields=list(DOCUMENT_FILTER))
+            raise_errors(client.batch(Set(DOCUMENT_PREFIX + key_of(number), DOCUMENT) for number in range(KEYS)))
             token = client.admin.create_user("root", roles=["admin"])
         gc.disable()  # a collection would count as latency
         stack.callback(gc.enable)

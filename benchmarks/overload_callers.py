@@ -16,6 +16,8 @@ from ringhold.api.client import AsyncClient, Client, Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
+from .bodies import DOCUMENT_FILTER, DOCUMENT_PREFIX, path_of, query_request
+
 OK = "OK"
 OVERLOADED = "OVERLOADED"
 NOT_OFFERED = "NOT_OFFERED"
@@ -67,8 +69,8 @@ def encoded_requests(workload: str) -> tuple[str, list[bytes]]:
         batches = map(batch_of, range(KEYS * VARIANTS // BATCH_SETS))
         operations = ([{"set": set_request(each)} for each in batch] for batch in batches)
         return "Batch", [kv_pb2.BatchRequest(operations=each).SerializeToString() for each in operations]
-    query = kv_pb2.GetByIndexRequest(index="i0", prefix=b"", limit=PAGE_ITEMS)
-    return "GetByIndex", [query.SerializeToString()]
+    query = query_request(DOCUMENT_FILTER, DOCUMENT_PREFIX, PAGE_ITEMS)
+    return "Query", [query.SerializeToString()]
 
 
 def first_reason(results: Iterable[object]) -> str:
@@ -86,7 +88,7 @@ async def plain_grpc(addresses: Sequence[str], token: str) -> AsyncIterator[Send
         ]
         await asyncio.gather(*(channel.channel_ready() for channel in channels))
         methods = [encoded_requests(workload)[0] for workload in WORKLOADS]
-        stubs = {name: [channel.unary_unary(f"/ringhold.v1.KV/{name}") for channel in channels] for name in methods}
+        stubs = {name: [channel.unary_unary(path_of(name)) for channel in channels] for name in methods}
 
         async def send(workload: str, number: int) -> str:
             method, requests = encoded_requests(workload)
@@ -117,7 +119,7 @@ async def async_clients(count: int, addresses: Sequence[str], token: str) -> Asy
                     operation = set_of(number)
                     await client.set(operation.key, operation.value, operation.indexes)
                 else:
-                    await anext(client.find("i0", prefix=b"", with_records=False, page_size=PAGE_ITEMS))
+                    await anext(client.query(DOCUMENT_FILTER, prefix=DOCUMENT_PREFIX, limit=PAGE_ITEMS))
             except RingholdError as error:
                 return error.reason
             return OK
@@ -165,7 +167,7 @@ async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator
                     operation = set_of(number)
                     client.set(operation.key, operation.value, operation.indexes)
                 else:
-                    next(client.find("i0", prefix=b"", with_records=False, page_size=PAGE_ITEMS))
+                    next(client.query(DOCUMENT_FILTER, prefix=DOCUMENT_PREFIX, limit=PAGE_ITEMS))
             except RingholdError as error:
                 return error.reason
             return OK
