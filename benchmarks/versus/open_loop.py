@@ -52,38 +52,49 @@ def make_calls(
         yield Sample(call, latency_s)
 
 
-def work(kind: str, access: Access, pipe: Connection) -> None:
-    """Runs until it is killed. All processes have the same monotonic clock."""
-    with closing(ORDER_DRIVERS[kind](access)) as driver:
-        gc.freeze()
-        while True:
-            calls, start = pipe.recv()
-            pipe.send(list(make_calls(driver, calls, start, time.monotonic, time.sleep)))
+def work(pipe: Connection) -> None:
+    """Answers the requests of an Application until it is killed. All processes have the same monotonic clock."""
+    while True:
+        kind, access = pipe.recv()
+        with closing(ORDER_DRIVERS[kind](access)) as driver:
+            gc.freeze()
+            pipe.send([])
+            for calls, start in iter(pipe.recv, None):
+                pipe.send(list(make_calls(driver, calls, start, time.monotonic, time.sleep)))
+        pipe.send([])
 
 
-@contextmanager
-def application(kind: str, access: Access) -> Iterator[Callable[[Sequence[Call]], list[Sample]]]:
-    """Yields a function that deals calls to the processes in round-robin order, and raises BenchmarkFailed."""
-    context = multiprocessing.get_context("forkserver")  # this process has gRPC threads, so it must not fork
-    context.set_forkserver_preload([__name__, "benchmarks.__main__", "aetcd", "pymongo", "psycopg"])
-    pipes: list[Connection] = []
+class Application:
+    """Its processes serve one system after another, and end with `stack`. The methods raise BenchmarkFailed."""
 
-    def run(calls: Sequence[Call]) -> list[Sample]:
-        start = time.monotonic() + START_DELAY_S
-        try:
-            for number, pipe in enumerate(pipes):
-                pipe.send((calls[number::PROCESSES], start))
-            return [sample for pipe in pipes for sample in pipe.recv()]
-        except (EOFError, ConnectionError) as error:
-            raise BenchmarkFailed(f"a client of {kind} failed; its error is above") from error
-
-    with ExitStack() as stack:
+    def __init__(self, stack: ExitStack) -> None:
+        context = multiprocessing.get_context("forkserver")  # this process has gRPC threads, so it must not fork
+        context.set_forkserver_preload([__name__, "benchmarks.__main__", "aetcd", "pymongo", "psycopg"])
+        self._pipes: list[Connection] = []
         for _ in range(PROCESSES):
             ours, theirs = context.Pipe()
-            pipes.append(stack.enter_context(ours))
-            process = context.Process(target=work, args=(kind, access, theirs))
+            self._pipes.append(stack.enter_context(ours))
+            process = context.Process(target=work, args=(theirs,))
             with theirs:
                 process.start()
             stack.callback(process.join)
             stack.callback(process.kill)
-        yield run
+
+    @contextmanager
+    def connected(self, kind: str, access: Access) -> Iterator[None]:
+        self._exchange([(kind, access)] * PROCESSES)
+        yield
+        self._exchange([None] * PROCESSES)
+
+    def run(self, calls: Sequence[Call]) -> list[Sample]:
+        """Deals the calls to the processes in round-robin order."""
+        start = time.monotonic() + START_DELAY_S
+        return self._exchange([(calls[number::PROCESSES], start) for number in range(PROCESSES)])
+
+    def _exchange(self, requests: Sequence[object]) -> list[Sample]:
+        try:
+            for pipe, request in zip(self._pipes, requests, strict=True):
+                pipe.send(request)
+            return [sample for pipe in self._pipes for sample in pipe.recv()]
+        except (EOFError, ConnectionError) as error:
+            raise BenchmarkFailed("a client process failed; its error is above") from error

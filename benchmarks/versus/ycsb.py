@@ -19,7 +19,7 @@ from ..rounds import in_turns
 from ..systems import ETCD
 from .comparison import start_new_stores
 from .contestants import Contestant
-from .open_loop import PROCESSES, Call, Sample, application
+from .open_loop import PROCESSES, Application, Call, Sample
 from .order_drivers import load_orders
 from .records import scrambled
 
@@ -60,6 +60,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         load: defaultdict(list) for name, load in LOADS.items() if plan.includes(name)
     }
     with ExitStack() as stack:
+        application = Application(stack)
         contestants = start_new_stores(plan.with_default_peers(OTHERS), folder, stack, progress)
         for each in contestants:
             progress(f"loading {each.name}")
@@ -67,13 +68,13 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         for number, each in in_turns(contestants, plan.pace.rounds):
             progress(f"round {number + 1} of {plan.pace.rounds}, {each.name}")
             rng = Random(number)
-            with each.turn(), application(each.kind, each.access) as run:
-                run(warm_up_calls(stored, rng))
+            with each.turn(), application.connected(each.kind, each.access):
+                application.run(warm_up_calls(stored, rng))
                 each.wait_until_idle()
                 for load, by_system in rounds.items():
                     calls = list(schedule(load, stored, plan.pace.run_s, rng))
                     before_s = each.servers.cpu_s()
-                    samples = run(calls)
+                    samples = application.run(calls)
                     cpu_s = each.servers.cpu_s() - before_s
                     seconds = max([plan.pace.run_s, *(call.due_s + latency_s for call, latency_s in samples)])
                     by_system[each.name].append(Round(samples, seconds, cpu_s))
