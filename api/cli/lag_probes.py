@@ -27,8 +27,11 @@ REPLICAS_BEHIND = re.compile(r"(\d+) replicas? ha(?:s|ve) not caught up")
 OTHER_PROCESS = re.compile(r"\S+~\d+: ")
 
 
-def with_probed_lag(status: ClusterStatus, tls: Tls | None) -> ClusterStatus:
-    """The status, which becomes DEGRADED if a node whose lag it omits has not caught up."""
+def with_probed_lag(status: ClusterStatus, tls: Tls | None, *, is_gate: bool = False) -> ClusterStatus:
+    """The status, which becomes DEGRADED if a node whose lag it omits has not caught up.
+
+    `is_gate` means that the caller may stop another node next, so a node on 0.4.0 must prove that it has caught up.
+    """
     nodes = [each for each in status.nodes if each.reachable and each.entries_behind is None and not each.node.vacated]
     if status.health != "HEALTHY" or not nodes:
         return status
@@ -48,8 +51,10 @@ def with_probed_lag(status: ClusterStatus, tls: Tls | None) -> ClusterStatus:
         return degraded(status, "CATCHING_UP", f"still catching up: {', '.join(behind)}")
     if any(each.feature_level_max > LEVEL_WITHOUT_LAG_MAX for each in silent):
         return degraded(status, "LAG_UNKNOWN", f"{silence_text(silent)}; set --endpoints to an upgraded node")
+    if is_gate and any(each.feature_level_max == LEVEL_WITHOUT_LAG_MAX for each in silent):
+        return degraded(status, "LAG_UNKNOWN", f"{silence_text(silent)}; run this command on one of the nodes' hosts")
     if silent:
-        # An upgrade has not restarted these nodes, and `health` must still work where only gRPC is forwarded.
+        # Monitoring must still work where only gRPC is forwarded. Before 0.4.0, a node far behind shows as REBUILDING.
         print_note(f"warning: {silence_text(silent)}")
     return status
 

@@ -44,7 +44,10 @@ def show_health(
     command line also exits with 2, but prints nothing to stdout.
     """
     end = time.monotonic() + wait
-    while (status := status_or_outage(options)).health in ("DEGRADED", "NOT_SERVING") and time.monotonic() < end:
+    while True:
+        status = status_or_outage(options, is_gate=wait > 0)
+        if status.health not in ("DEGRADED", "NOT_SERVING") or time.monotonic() >= end:
+            break
         time.sleep(HEALTH_POLL_INTERVAL_S)
     if status.health not in HEALTH_EXIT_CODES:
         raise UsageError(
@@ -55,14 +58,14 @@ def show_health(
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])
 
 
-def status_or_outage(options: ClientOptions) -> "ClusterStatus":
+def status_or_outage(options: ClientOptions, *, is_gate: bool) -> "ClusterStatus":
     """The status of the cluster. If no node answers, the result is a status with the health NOT_SERVING."""
     from ...client import ClusterStatus, HealthProblem
     from ..lag_probes import with_probed_lag
 
     try:
         with options.connect() as client:
-            return with_probed_lag(client.admin.status(), options.connection().tls)
+            return with_probed_lag(client.admin.status(), options.connection().tls, is_gate=is_gate)
     except InvalidRequest:
         raise
     except RingholdError as error:

@@ -281,15 +281,20 @@ def test_status_shows_zones_and_lag_if_there_are_any() -> None:
     assert {"zone", "west", "behind", "731"} <= set(" ".join(on_terminal(replace(status, nodes=(node,)))).split())
 
 
-@pytest.mark.parametrize(("level", "reasons"), [(4, []), (5, ["LAG_UNKNOWN"])])
-def test_a_node_whose_lag_is_unknown(level: int, reasons: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """An upgraded node has just restarted, so it fails the check. Any other one causes a warning."""
+@pytest.mark.parametrize(
+    ("level", "is_gate", "reasons"),
+    [(3, True, []), (4, False, []), (4, True, ["LAG_UNKNOWN"]), (5, False, ["LAG_UNKNOWN"])],
+)
+def test_a_node_whose_lag_is_unknown(
+    level: int, is_gate: bool, reasons: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """An upgraded node has just restarted, so it fails the check. With --wait, so does one on 0.4.0. Others warn."""
     status = status_of("a")
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         node = replace(status.nodes[0].node, http_address=f"127.0.0.1:{refusing.getsockname()[1]}")
         status = replace(status, nodes=(replace(status.nodes[0], node=node, feature_level_max=level),))
-        assert [each.reason for each in with_probed_lag(status, None).problems] == reasons
+        assert [each.reason for each in with_probed_lag(status, None, is_gate=is_gate).problems] == reasons
     assert ("can't tell" in capsys.readouterr().err) == (not reasons)
 
 
