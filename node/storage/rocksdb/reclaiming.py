@@ -17,7 +17,7 @@ from rocksdict import WriteBatch as NativeBatch
 from ...runtime.clock import Clock
 from .garbage import SHORT_LIVED, GarbageEstimate
 from .options import MIB, RocksdbConfig
-from .room import CompactionRoom, number_of
+from .room import BLOCK_BYTES, CompactionRoom, number_of, table_bytes_of
 
 GARBAGE_SHARE_MIN = 0.1
 IDLE_BYTES_MAX = 4 * MIB
@@ -144,11 +144,16 @@ class Reclaimer:
         room = self._room.free_bytes() - tombstones * TOMBSTONE_BYTES
         rows = self._database.iter()
         rows.seek_to_first()
+        block = bytearray()
         while room >= 0 and not self.is_stopped and (key := rows.key()) is not None:
-            room -= len(key) + len(rows.value()) + ROW_OVERHEAD_BYTES
+            room -= ROW_OVERHEAD_BYTES
+            block += key + rows.value()
+            if len(block) >= BLOCK_BYTES:
+                room -= table_bytes_of(block)
+                block.clear()
             rows.next()
         rows.status()
-        return room >= 0
+        return room >= len(block)
 
     def _compact(self, start: bytes, last: bytes | None, options: CompactOptions) -> bool:
         """Compact start <= key <= last. Returns whether that has succeeded.

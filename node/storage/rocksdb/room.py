@@ -5,6 +5,7 @@ nearly full device it would use up the disk reserve, and the next write to the W
 """
 
 import shutil
+import zlib
 
 from rocksdict import Rdict
 
@@ -15,6 +16,22 @@ SPARE_BYTES = 2 * MIB
 
 MEMTABLE_BYTES_MIN = 3 * MIB // 2
 """A memtable grows in blocks of 1 MiB. With less, every sync would write a table."""
+
+BLOCK_BYTES = 4096
+"""RocksDB compresses rows in blocks of about this size."""
+
+BLOCK_OVERHEAD_BYTES = 32
+"""For its checksum and its entry in the index."""
+
+
+def table_bytes_of(block: bytes | bytearray) -> int:
+    """A cautious estimate of a block's compressed size. The existing tables are no guide, as they are mostly garbage.
+
+    rocksdict does not expose Snappy. Deflate with fixed codes works alike, but finds shorter and longer matches.
+    """
+    deflate = zlib.compressobj(level=1, strategy=zlib.Z_FIXED)
+    deflated_bytes = len(deflate.compress(block)) + len(deflate.flush())
+    return min(len(block), deflated_bytes * 3 // 2 + len(block) // 16) + BLOCK_OVERHEAD_BYTES
 
 
 def number_of(database: Rdict, name: str) -> int:

@@ -15,7 +15,7 @@ from ringhold.node.storage.keyspace import Kind, prefix
 from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
 from ringhold.node.storage.rocksdb.garbage import Sampler
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
-from ringhold.node.storage.rocksdb.room import SPARE_BYTES
+from ringhold.node.storage.rocksdb.room import SPARE_BYTES, CompactionRoom
 
 pytestmark = pytest.mark.long
 
@@ -157,6 +157,29 @@ async def test_a_nearly_full_device(tmp_path, monkeypatch, deleted, fits):
         assert (tables_of(engine) != tables) == fits
         await maintain(engine)
         assert sum(tables_of(engine).values()) < 0.6 * sum(tables.values())
+
+
+VALUES = {
+    "zeros": lambda rng: bytes(KIB),
+    "json": lambda rng: b"".join(b'{"status": "shipped", "quantity": %d},' % rng.randrange(99) for _ in range(25)),
+    "four letters": lambda rng: bytes(rng.choices(b"ACGT", k=KIB)),
+    "hex": lambda rng: rng.randbytes(KIB // 2).hex().encode(),
+}
+
+
+@pytest.mark.parametrize("kind", VALUES)
+def test_the_room_for_a_step_follows_the_compressed_size(tmp_path, monkeypatch, kind):
+    """The size of the real table is never enough, and two and a half times as much always is."""
+    rng, usage = Random(0), shutil.disk_usage(tmp_path)
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        engine.write(WriteBatch({key: VALUES[kind](rng) for key in KEYS[:500]}))
+        engine._database.flush()
+        (table_bytes,) = tables_of(engine).values()
+        monkeypatch.setattr(CompactionRoom, "is_enough", lambda _: False)  # as with much garbage
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+        for free_bytes, fits in ((table_bytes, False), (table_bytes * 5 // 2, True)):
+            usage = usage._replace(free=SPARE_BYTES + free_bytes)
+            assert engine._reclaimer._has_room(engine._database.live_files()) == fits
 
 
 async def test_rocksdb_starts_no_compaction_without_room(tmp_path, monkeypatch):
