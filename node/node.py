@@ -46,7 +46,9 @@ from .peers.incarnations import Incarnations
 from .peers.links import LinkChanged
 from .peers.sessions import peer_sessions
 from .peers.transport import Transport
+from .rebalance.link_trial import LinkTrial
 from .rebalance.rebalancing import Rebalancing
+from .rebalance.snapshot_advice import SnapshotAdvisor
 from .rebalance.topology_changes import RunInThread, run_inline
 from .replication.events import (
     ClaimsStored,
@@ -192,6 +194,13 @@ class RunningNode:
         )
         fetch = self.peering.transport.fetch_snapshot
         self.snapshots = Snapshots(context=context, replication=self.replication, fetch=fetch)
+        exchange, installer = self.peering.requests, self.snapshots.installer
+        self._link_trial = LinkTrial(
+            context=context, replication=self.replication, exchange=exchange, installs=installer.counts
+        )
+        self._snapshot_advisor = SnapshotAdvisor(
+            context=context, replication=self.replication, exchange=exchange, installer=installer
+        )
 
     def _connect_services(self, context: NodeContext) -> None:
         """The parts that answer requests: those of clients, of operators, and of other nodes."""
@@ -278,6 +287,8 @@ class RunningNode:
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),
             "claims": at_once(self.claim_audit.lookup.serve),
+            "padding": at_once(lambda _: Reply()),
+            "snapshot_advice": at_once(self._snapshot_advisor.serve),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "activity_limit": at_once(self.administration.activity_log.serve),
@@ -429,6 +440,8 @@ class RunningNode:
         spawn("healer", self.rebalancing.healer.run())
         spawn("healing_forecast", self.rebalancing.healing_forecast.run())
         spawn("replica_gc", self.rebalancing.replica_gc.run())
+        spawn("link_trial", self._link_trial.run())
+        spawn("snapshot_advisor", self._snapshot_advisor.run())
         self.snapshots.start()
         self._connect_to_members()
         await self._wait_for_leaders()

@@ -5,6 +5,7 @@ queue of the session, which ends it before any arrives. See docs/internals/conse
 """
 
 from itertools import islice
+from math import inf
 from typing import NamedTuple
 
 from .progress import BYTES_PER_MESSAGE_MAX, ENTRIES_PER_MESSAGE_MAX, Progress
@@ -20,6 +21,19 @@ UNANSWERED_S_MAX = 10.0
 
 PLACE_KEPT_S = 1.0
 """A group that has not asked for this long loses its place in the line. One that waits asks at each tick."""
+
+DELAYED_COMMIT_S = 0.15
+"""Catching up is paced once a commit takes this long, plus its syncs. It may share a CPU, a disk or a link with the
+writers, and gateways begin to refuse them at twice this delay."""
+
+PACED_S = 2.0
+"""How long the pacing lasts. The peer needs about as long to work off a full window."""
+
+PACED_SPEED = 1.5
+"""Relative to new writes. A paced member costs little more than any follower, and needs twice its absence."""
+
+EXTRA_INTERVAL_S = 1.0
+"""A paced peer gets one extra message in this time, so that groups without writes catch up too."""
 
 
 class SentMessage(NamedTuple):
@@ -43,6 +57,19 @@ class CatchUpWindow:
         self._sent: list[SentMessage] = []
         self._line: dict[int, float] = {}
         """The groups that wait, in their order, and when each has last asked."""
+        self._extra_at = -inf
+
+    def is_due(self, progress: Progress, appended_bytes: int, now: float) -> bool:
+        """Whether a paced member may get a message. `appended_bytes` is the counter of its group's log."""
+        return appended_bytes > progress.paced_until_bytes or now >= self._extra_at
+
+    def charge(self, progress: Progress, size: int, appended_bytes: int, now: float) -> None:
+        """Counts a message against the new writes of its group, or else as the extra one."""
+        if appended_bytes > progress.paced_until_bytes:
+            earliest = appended_bytes - max(size, BYTES_PER_MESSAGE_MAX)  # unused credit must not pile up
+            progress.paced_until_bytes = max(progress.paced_until_bytes, earliest) + size / PACED_SPEED
+        else:
+            self._extra_at = now + EXTRA_INTERVAL_S
 
     def take_turn(self, group: int, now: float) -> bool:
         """Whether the group may send a message, which leaves room for all ahead of it. If not, it is in the line."""

@@ -92,6 +92,8 @@ class Log:
         """Their size, if it is known exactly."""
         self.summarized_index = summarized_index
         """A start reads the stored entries from here on."""
+        self.appended_bytes = 0
+        """Since this process opened the log."""
         self._truncated = range(0)
         """Indexes of truncated entries that storage still contains."""
 
@@ -135,6 +137,7 @@ class Log:
         size = len(entry.encoded)
         self._tail.append(entry)
         self._tail_bytes += size
+        self.appended_bytes += size
         self.sizes.add(size)
         self.last_index = entry.index
 

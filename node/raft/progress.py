@@ -70,6 +70,8 @@ class Progress:
     """A snapshot of this index is being sent to the member, which then needs the later entries."""
     pending_snapshot_until: float = -inf
     """The snapshot counts as aborted if there is no progress until then."""
+    paced_until_bytes: float = 0.0
+    """The `Log.appended_bytes` at which a paced member gets its next message (catch_up.py)."""
     gain: Gain = field(default_factory=lambda: Gain(lag_min=inf))
     lag: LagClock = field(default_factory=LagClock)
     _in_flight: deque[tuple[int, int]] = field(default_factory=deque)

@@ -1128,6 +1128,9 @@ class Replica(Generic[Pending]):
         window, in_flight = self.support.catch_up_windows[node], progress.next - 1 - progress.match
         if in_flight >= STORED_ENTRIES_IN_FLIGHT_MAX * self.support.timeout_factor:
             return
+        is_paced = now < self.support.writers_delayed_until and self._can_do_without(node, now)
+        if is_paced and not window.is_due(progress, self.log.appended_bytes, now):
+            return
         if not window.take_turn(self.group, now):
             return
         append = self._make_append(progress, now)
@@ -1136,7 +1139,17 @@ class Replica(Generic[Pending]):
             return
         _, last_index, size = append
         window.record(self.group, progress, last_index, size, now)
+        if is_paced:
+            window.charge(progress, size, self.log.appended_bytes, now)
+        else:
+            progress.paced_until_bytes = self.log.appended_bytes
         self._send_append(node, progress, append, now)
+
+    def _can_do_without(self, node: str, now: float) -> bool:
+        """Whether a member has fallen behind, and no commit waits for it."""
+        if self.standing_of(node, now) is not Standing.BEHIND:
+            return False
+        return self.configuration.has_quorum(lambda voter: self.is_in_step(voter, now))
 
     def _ask_for_response(self, node: str, progress: Progress, now: float) -> None:
         """Sends an APPEND without entries. It needs no turn, and reads nothing for a member that may be away."""

@@ -27,6 +27,7 @@ from typing import NamedTuple
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from .catch_up import CatchUpWindow
 from .configuration import Configuration
+from .link_offers import LinkOffers
 from .patience import Patience
 
 HEARTBEAT_INTERVAL_S = 0.15
@@ -128,6 +129,9 @@ class Support:
         self.has_write_queue = False
         """Whether writes queue up here, waiting for followers (replication/link_health.py)."""
         self.peers_with_write_queue: set[str] = set()
+        self.link_offers = LinkOffers()
+        self.writers_delayed_until = -inf
+        """Until when members that catch up from this node's logs are paced (catch_up.py)."""
         self.may_clock_stop = False
         """Whether this node runs with `reads = quorum`."""
         self._stoppable_clocks: set[str] = set()
@@ -176,6 +180,8 @@ class Support:
             clock_may_stop=self.may_clock_stop,
             has_backlog=now < self.backlog_until,
             has_write_queue=self.has_write_queue,
+            needs_link_test=self.link_offers.needs_test,
+            offered_bytes_per_s=self.link_offers.sent.get(peer, 0),
         )
         if self.is_disk_full:
             heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
@@ -209,6 +215,7 @@ class Support:
                 self.usual_syncs_s.pop(peer, None)
             update_membership(self.peers_with_backlog, peer, is_in=heartbeat.has_backlog)
             update_membership(self.peers_with_write_queue, peer, is_in=heartbeat.has_write_queue)
+            self.link_offers.receive(peer, heartbeat)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
             if heartbeat.disk_full:
                 reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)

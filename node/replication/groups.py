@@ -4,6 +4,7 @@ Nothing here changes a group: commands go to proposals.py. See docs/internals/co
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from math import ceil
 
@@ -58,6 +59,8 @@ class Groups:
         self.node_id = node_id
         self.waiting_reads = 0
         """The reads that wait for locked keys now."""
+        self.read_bytes: defaultdict[int, int] = defaultdict(int)
+        """The size of the records that were read by key, for each group."""
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
         self.get_warming = Warming(engine=engine, now=clock.now)
@@ -303,6 +306,7 @@ class Groups:
                     break
                 raise too_large(Reason.ANSWER_TOO_LARGE, "the answer so far", size, answer_bytes_max)
             stored.append(row)
+        self.read_bytes[group] += size
         try:
             rows = [None if row is None else verify_checksum(row) for row in stored]
         except Damaged as error:

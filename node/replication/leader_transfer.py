@@ -13,6 +13,7 @@ from ..raft.replica import Replica
 from ..raft.states import Ready
 from ..raft.support import Support
 from .link_health import LinkHealth
+from .traffic import Traffic
 
 DISK_FULL = "disk full"
 SYNC_STUCK = "sync stuck"
@@ -47,6 +48,7 @@ class LeaderTransfers:
         """Whether a stuck sync is no reason to leave, because the next leader would wait as long (P13)."""
         self.is_congested = False
         self.link_health = LinkHealth(support)
+        self.traffic = Traffic()
         self._successors: Mapping[int, Sequence[str]] = {}
         """The targets of each group while this node is being decommissioned."""
         self._node_id = node_id
@@ -57,9 +59,13 @@ class LeaderTransfers:
 
     def adopt(self, topology: Topology) -> None:
         self.preferred_leaders = topology.preferred_leaders
+        self.update_offers()
         own = topology.node(self._node_id)
         is_leaving = own is not None and own.state is NodeState.LEAVING
         self._successors = {group: topology.targets_of(group) for group in topology.groups} if is_leaving else {}
+
+    def update_offers(self) -> None:
+        self._support.link_offers.sent = self.traffic.offers(self.preferred_leaders)
 
     @property
     def refuses_leadership(self) -> bool:
@@ -138,11 +144,16 @@ class LeaderTransfers:
         if self.is_congested and (successors := self._successors.get(replica.group)):
             # The preferred leader may need a snapshot from this node, which would wait for the writers forever.
             return next((node for node in successors if self._is_transfer_target(replica, node, now)), None)
-        is_ready = self._is_responsive(preferred) and self._is_transfer_target(replica, preferred, now)
+        is_ready = self._is_responsive(replica, preferred, now) and self._is_transfer_target(replica, preferred, now)
         return preferred if is_ready else None
 
-    def _is_responsive(self, node: str) -> bool:
+    def _is_responsive(self, replica: Replica[Any], node: str, now: float) -> bool:
         """All groups share a node's sessions and CPU, so a backlog in any of them would delay its commits (P6)."""
+        offers = self._support.link_offers
+        if node in offers.peers_needing_test:
+            return False
+        if offers.sent.get(node) and not replica.is_in_step(node, now):  # it has yet to answer a heartbeat
+            return False
         return node not in self._support.unsteady_links and node not in self._support.peers_with_backlog
 
     def _best_target(self, replica: Replica[Any], now: float) -> str | None:
@@ -150,7 +161,7 @@ class LeaderTransfers:
         targets = [node for node in replica.configuration.voting_nodes if self._is_transfer_target(replica, node, now)]
         if not targets and not replica.is_healthy:
             targets = self._unwilling_targets(replica, now)
-        targets = [node for node in targets if self._is_responsive(node)] or targets
+        targets = [node for node in targets if self._is_responsive(replica, node, now)] or targets
         preferred = self.preferred_leaders.get(replica.group)
         return max(targets, key=lambda node: (replica.match_index(node), node == preferred), default=None)
 

@@ -1,7 +1,8 @@
 """Decides whether a new leader lacks the bandwidth to lead, which is a multiple of what it needed to follow (P6). Pure.
 
-No node knows the bandwidth of another. So the leader hands over on trial, and takes its groups back if its successors
-do no better (P13). See docs/internals/consensus.md#leaders-with-slow-links.
+rebalance/link_trial.py tests the link for the load that exists beforehand. If more load follows, the leader hands over
+on trial, and takes its groups back if its successors do no better (P13).
+See docs/internals/consensus.md#leaders-with-slow-links.
 """
 
 from math import inf
@@ -23,7 +24,7 @@ PROBATION_S = 300.0
 """If a node has led for this long, a queue means that the load has grown, and load moves no leadership."""
 
 BACKOFF_S_MIN = 60.0
-"""How long a slow node does not lead. Each relapse doubles the time, because each attempt delays writes."""
+"""How long a slow node does not lead. Each relapse doubles the time, because an attempt may delay writes."""
 
 FUTILE_S = 15.0
 """A successor whose writes queue up for this long is no faster. It must first work off the writes that have waited."""
@@ -43,11 +44,15 @@ class LinkHealth:
         self._queued_at = -inf
         self._refused_before = 0
         self._late_s = 0.0
-        self._is_saturated = False
+        self._is_saturated = self._has_failed_test = False
         self._probation_until = self._retry_at = self._excused_until = -inf
 
     def leadership_gained(self, now: float) -> None:
         self._probation_until = now + PROBATION_S
+
+    def fail_test(self) -> None:
+        """The link is too slow for what other leaders are sending, so their queues do not shorten this backoff."""
+        self._has_failed_test = True
 
     def observe(self, now: float, *, late_s: float, waited_s: float, refused: int) -> None:
         """`late_s` is the delay of this tick, and `waited_s` the age of the backlog that waits for followers.
@@ -74,17 +79,26 @@ class LinkHealth:
         do_peers_queue = any(support.is_alive(peer, now) for peer in support.peers_with_write_queue)
         self._peers_queued_since = min(self._peers_queued_since, now) if do_peers_queue else inf
         if self.is_slow:
-            if now - self._peers_queued_since >= FUTILE_S:
+            if now - self._peers_queued_since >= FUTILE_S and not self._has_failed_test:
                 self._excused_until, self._retry_at = now + RECOVERY_S_MAX, -inf
             self.is_slow = now < self._retry_at
+            self._has_failed_test &= self.is_slow
             return False
+        if self._has_failed_test:
+            self._back_off(now)
+            return True
         if self._is_saturated and support.does_any_peer_refuse_leadership(now):
             self._excused_until = now + RECOVERY_S_MAX  # a successor must not pass the same load on
         if not self._is_saturated or do_peers_queue or now < self._excused_until:
             return False
-        is_relapse = now - self._retry_at < FORGET_S
-        if is_relapse or now < self._probation_until:
-            self.backoff_s = min(2 * self.backoff_s, RECOVERY_S_MAX) if is_relapse else BACKOFF_S_MIN
-            self._retry_at = now + self.backoff_s
-            self.is_slow = True
+        if self._is_relapse(now) or now < self._probation_until:
+            self._back_off(now)
         return self.is_slow
+
+    def _is_relapse(self, now: float) -> bool:
+        return now - self._retry_at < FORGET_S
+
+    def _back_off(self, now: float) -> None:
+        self.backoff_s = min(2 * self.backoff_s, RECOVERY_S_MAX) if self._is_relapse(now) else BACKOFF_S_MIN
+        self._retry_at = now + self.backoff_s
+        self.is_slow = True

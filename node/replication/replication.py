@@ -21,10 +21,11 @@ from ...ring.feature_levels import (
 )
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
+from ..raft.catch_up import DELAYED_COMMIT_S, PACED_S
 from ..raft.log import BYTES_IN_MEMORY_MAX
 from ..raft.replica import QUIET_S_MIN, Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
-from ..raft.support import DiskRoom, Support
+from ..raft.support import SYNCS_PER_RESPONSE, DiskRoom, Support
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_iteration
 from ..runtime.histogram import Histogram
@@ -259,6 +260,10 @@ class Replication:
         self._support.disk_room = room
 
     @property
+    def support(self) -> Support:
+        return self._support
+
+    @property
     def tallies(self) -> Tallies:
         return self._applier.tallies
 
@@ -311,9 +316,15 @@ class Replication:
             self._expiry.tick(now, self.admission.pending_commands)
             self.instant_sweeper.tick(now)
             self._tick_transactions(now)
-            self.transfers.is_congested = self.admission.has_old_commands(now, CONGESTED_S)
+            self._tick_congestion(now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
+
+    def _tick_congestion(self, now: float) -> None:
+        support, waited_s = self._support, self.admission.longest_wait_s(now)
+        self.transfers.is_congested = waited_s > CONGESTED_S
+        if waited_s > DELAYED_COMMIT_S * support.timeout_factor + SYNCS_PER_RESPONSE * support.usual_sync_s:
+            support.writers_delayed_until = now + PACED_S
 
     def _tick_stuck_sync(self, now: float) -> None:
         running_s = self.write_loop.sync_running_s

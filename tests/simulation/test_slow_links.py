@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import suppress
-from itertools import cycle
+from itertools import count, cycle
 from math import inf
 
 import pytest
@@ -18,6 +18,7 @@ from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
+from ringhold.node.node import RunningNode
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.replication import link_health
 from ringhold.node.snapshots import installer, race, snapshots, source
@@ -277,5 +278,67 @@ def test_a_joiner_that_can_follow_but_not_lead_hands_back() -> None:
         assert leader_first(cluster, partition)[0] is not slow
         assert slow.node.replication.transfers.leadership_blockers == ("link slow",)
         assert sum("link_slow" in line for line in cluster.simulator.trace.lines) == 1
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize(("call", "link_mib"), [("set", 1.5), ("get", 1.5), ("set", 4)])
+def test_a_joiner_gets_a_busy_partition_only_if_its_link_can_lead_it(call: str, link_mib: float) -> None:
+    """The leader sends 2 MiB/s. No call is late, neither during the test of the link nor afterwards."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        network, gateway, joiner = cluster.simulator.network, cluster.machines[0], await cluster.join()
+        for machine in cluster.machines:  # until a partition that it should lead is busy
+            network.block(machine.name, joiner.name, Channel.RAFT)
+        partition = next(each for each in range(PARTITIONS) if cluster.topology.targets[each][0] == joiner.node_id)
+        key, leaders = keys_in(partition)[0], set()
+        await write(cluster, gateway, key, 512 * KIB)
+        network.bytes_per_s = {joiner.name: link_mib * MIB}
+        transfers = joiner.node.replication.transfers
+
+        async def read(node: RunningNode) -> object:
+            return await node.gateway.get(kv_pb2.GetRequest(key=key), gateway.clock.now() + 1)
+
+        async with asyncio.timeout(60), asyncio.TaskGroup() as calls:
+            for number in count():
+                if call == "set":
+                    calls.create_task(write(cluster, gateway, key, 256 * KIB, timeout_s=1.5))
+                else:
+                    calls.create_task(cluster.run_on(gateway.name, read))
+                await pass_time(0.25)
+                if number == 18:
+                    network.heal_all()
+                if leader := leader_of(group_of_partition(partition), cluster.machines):
+                    leaders.add(leader.node_id)
+                if joiner.node_id in leaders or transfers.refuses_leadership:
+                    break
+        assert (joiner.node_id in leaders) == (link_mib > 2)
+        assert transfers.leadership_blockers == (() if link_mib > 2 else ("link slow",))
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_catching_up_is_paced_while_writers_are_delayed(is_needed: bool) -> None:
+    """The member still gains ground, and gets the log at full speed if commits wait for it."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(2)
+        leader, other, late = leader_first(cluster, 0)
+        replica, key = leader_of(group_of_partition(0), cluster.machines), keys_in(0)[0]
+        await late.stop()
+        for _ in range(24):
+            await write(cluster, leader, key, 130 * KIB)
+        await pass_time(5)
+        cluster.simulator.network.bytes_per_s = {other.name: 500 * KIB}  # each commit takes a quarter of a second
+        await write(cluster, leader, key, 130 * KIB)
+        late.boot()
+        for number in range(12):
+            await write(cluster, leader, key, 130 * KIB)
+            if is_needed and number == 8:
+                await other.stop()
+        assert replica.entries_behind(late.node_id) in (range(1) if is_needed else range(5, 24))
 
     run_without_faults(scenario)

@@ -1,0 +1,160 @@
+"""Lets a replica that is far behind take a snapshot, if that is quicker than replaying the log.
+
+The leader only advises, and keeps sending the log. So a replica that declines, or runs an earlier release, loses
+nothing. See docs/internals/consensus.md#log-or-snapshot.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+from math import inf
+from typing import NamedTuple
+
+from ...api.limits import MIB
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, SnapshotAdvice
+from ..context import NodeContext
+from ..peers.bandwidth import can_send
+from ..peers.exchange import Exchange, RequestLost, RequestNotSent
+from ..raft.standing import Standing
+from ..replication.replication import Replication
+from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
+from ..snapshots.pace import FACTOR_MIN
+
+INTERVAL_S = 4.0
+"""The speed of a replay is measured over this time."""
+
+REPLAY_S_MIN = 10.0
+"""Saving less time is not worth giving up usable rows."""
+
+MISSED_SHARE_MIN = 1 / 16
+"""Of the replica's uncompressed size, which is about one write in ten records. A shorter log costs less CPU than a
+snapshot, however slow its replay seems at the moment."""
+
+SNAPSHOT_BYTES_PER_S = 4 * MIB
+"""What a busy node is expected to copy, uncompressed."""
+
+WRITTEN_SHARE_MAX = 0.25
+"""Of that rate. Changed rows are larger than their entries, and writers are throttled if they outrun the snapshot."""
+
+LINK_TEST_VALID_S = 20.0
+REQUEST_S_MAX = 1.0
+
+
+class Lag(NamedTuple):
+    """The bytes of log that a replica lacks, and the uncompressed size of the snapshot that would replace them."""
+
+    log_bytes: int
+    disk_bytes: int
+
+
+def quicker_by_snapshot(
+    before: Mapping[int, Lag], after: Mapping[int, Lag], elapsed_s: float, snapshot_bytes_per_s: float
+) -> list[int]:
+    """The groups of one peer for which a snapshot saves time, the greatest saving first.
+
+    Its groups share its CPU, so a replay costs the time that it would take at their combined speed. A peer that gains
+    no ground would be outrun in a snapshot too.
+    """
+    lags = {group: lag for group, lag in after.items() if group in before}
+    gained_bytes = sum(before[group].log_bytes - lag.log_bytes for group, lag in lags.items())
+    if gained_bytes <= 0:
+        return []
+    replay_s = {group: lag.log_bytes * elapsed_s / gained_bytes for group, lag in lags.items()}
+    if sum(replay_s.values()) < REPLAY_S_MIN:
+        return []
+    saved_s = {
+        group: replay_s[group] - lag.disk_bytes / snapshot_bytes_per_s
+        for group, lag in lags.items()
+        if lag.log_bytes >= MISSED_SHARE_MIN * lag.disk_bytes
+    }
+    return sorted((group for group in saved_s if saved_s[group] > 0), key=saved_s.__getitem__, reverse=True)
+
+
+class SnapshotAdvisor:
+    """`run` advises the members of the groups that this node leads, and `serve` takes the advice of other leaders."""
+
+    def __init__(
+        self, *, context: NodeContext, replication: Replication, exchange: Exchange, installer: SnapshotInstaller
+    ) -> None:
+        self._settings = context.settings
+        self._clock = context.clock
+        self._replica_set = replication.replica_set
+        self._traffic = replication.transfers.traffic
+        self._reserve = replication.admission.reserve
+        self._exchange = exchange
+        self._installer = installer
+        self._bytes_per_s = min(SNAPSHOT_BYTES_PER_S, FACTOR_MIN * (self._settings.snapshot_bytes_per_s_max or inf))
+        self._link_tests: dict[str, tuple[float, bool]] = {}
+        """The time and the result of the last test, by peer."""
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        before: Mapping[str, Mapping[int, Lag]] = {}
+        began_at = self._clock.now()
+        while True:
+            await self._clock.sleep(INTERVAL_S)
+            after, now = self._lags(), self._clock.now()
+            for peer, lags in after.items():
+                for group in quicker_by_snapshot(before.get(peer, {}), lags, now - began_at, self._bytes_per_s):
+                    if self._is_safe(group, peer) and await self._is_link_fast(peer):
+                        await self._advise(group, peer)
+            before, began_at = after, now
+
+    def _lags(self) -> dict[str, dict[int, Lag]]:
+        """Of the members that are replaying a long log, by peer and group."""
+        lags: dict[str, dict[int, Lag]] = defaultdict(dict)
+        for group, replica in self._replica_set.replicas.items():
+            log = replica.log
+            if replica.leader_state is None or not replica.config.log_bounds.are_exceeded_by(log):
+                continue
+            for peer, progress in replica.leader_state.progress.items():
+                is_replaying = not progress.is_probing and not progress.is_beyond_log(log.first_index)
+                if is_replaying and replica.standing_of(peer, self._clock.now()) is Standing.BEHIND:
+                    missed_bytes = log.size_bytes - log.sizes.before(progress.match + 1)
+                    lags[peer][group] = Lag(missed_bytes, self._replica_set.disk_bytes(group))
+        return lags
+
+    def _is_safe(self, group: int, peer: str) -> bool:
+        """Whether the group can do without the peer's rows, and writes will not outrun the snapshot."""
+        replica_set, now = self._replica_set, self._clock.now()
+        replica = replica_set.replicas.get(group)
+        if replica is None or not replica.is_supported_leader(now) or not replica_set.sizes.is_known(group):
+            return False
+        if replica_set.state_machines[group].state.has_unfinished_index:  # its small entries rewrite every row
+            return False
+        others = [node for node in replica.configuration.voting_nodes if node != peer]
+        return (
+            all(replica.is_in_step(node, now) for node in others)
+            and replica.configuration.has_quorum(lambda node: node != peer)
+            and self._traffic.write_rate(replica) <= WRITTEN_SHARE_MAX * self._bytes_per_s
+        )
+
+    async def _is_link_fast(self, peer: str) -> bool:
+        """If the link is what slows the replay, the larger snapshot would take even longer."""
+        tested_at, is_fast = self._link_tests.get(peer, (-inf, False))
+        if self._clock.now() - tested_at >= LINK_TEST_VALID_S:
+            is_fast = await can_send(self._exchange, [peer], self._bytes_per_s, self._settings.timeout_factor)
+            self._link_tests[peer] = (self._clock.now(), is_fast)
+        return is_fast
+
+    async def _advise(self, group: int, peer: str) -> None:
+        if not self._is_safe(group, peer):  # a voter may have failed during the test
+            return
+        disk_bytes = self._replica_set.disk_bytes(group)
+        advice = SnapshotAdvice(group=group, leader=self._settings.node.id, disk_bytes=disk_bytes)
+        with suppress(RequestNotSent, RequestLost):  # the next round repeats it
+            await self._exchange.request(peer, Request(snapshot_advice=advice), REQUEST_S_MAX)
+
+    def serve(self, request: Request) -> Reply:
+        """Take the advice if the snapshot can begin at once, while it is still safe, and fits beside the old rows."""
+        advice, installer = request.snapshot_advice, self._installer
+        replica = self._replica_set.replicas.get(advice.group)
+        if replica is None or replica.leader != advice.leader:
+            return Reply()
+        is_behind = replica.standing_of(replica.node_id, self._clock.now()) is Standing.BEHIND
+        has_slot = len(installer.counts.running) + installer.queued < INSTALLS_MAX
+        # The snapshots in the other slots may not have reserved their space yet.
+        has_room = INSTALLS_MAX * advice.disk_bytes <= self._reserve.room_for_moves - self._reserve.reserved_bytes
+        if is_behind and has_slot and has_room:
+            installer.handle_offer(advice.group, advice.leader)
+        return Reply()

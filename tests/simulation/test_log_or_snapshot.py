@@ -1,0 +1,60 @@
+"""A replica that is far behind takes a snapshot only if that is quicker than the log, and safe."""
+
+import pytest
+from simulation.world import machines
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.health import leader_of
+from support.virtual_time import pass_time
+
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.raft import catch_up
+from ringhold.node.raft.states import LogBounds
+from ringhold.node.rebalance import snapshot_advice
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("obstacle", ["none", "slow link", "little space", "another voter is down"])
+def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With an obstacle, the replica keeps its rows and catches up from the log."""
+    monkeypatch.setattr(machines, "LOG", LogBounds(bytes_max=64 * KIB))
+    monkeypatch.setattr(machines, "SNAPSHOT_BYTES_PER_S_MAX", 0)
+    monkeypatch.setattr(catch_up, "WINDOW_MESSAGES", 1)
+    monkeypatch.setattr(snapshot_advice, "INTERVAL_S", 1.0)
+    monkeypatch.setattr(snapshot_advice, "REPLAY_S_MIN", 1.0)
+    group = group_of_partition(partition_of(b"{a}", machines.PARTITIONS))
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(2)
+        leading = leader_of(group, cluster.machines)
+        leader, other, late = sorted(cluster.machines, key=lambda machine: machine.node_id != leading.node_id)
+        await late.stop()
+        for number in range(20):
+            request = kv_pb2.SetRequest(key=b"{a}%d" % number, value=bytes(130 * KIB))
+            await cluster.run_on(leader.name, lambda node, r=request: node.gateway.mutate(r, leader.clock.now() + 5))
+        await pass_time(13)  # until the burst no longer counts as the write rate
+        missed = leading.commit_index
+        if obstacle == "slow link":
+            cluster.simulator.network.bytes_per_s = {late.name: 2 * MIB}
+        if obstacle == "little space":
+            late.device.free_bytes = 4 * MIB
+        late.boot()
+        await cluster.wait_until(lambda: late.node is not None and group in late.node.replication.replica_set.replicas)
+        write_loop, replica = late.node.replication.write_loop, late.node.replication.replica_set.replicas[group]
+        write_loop.suspend(group)  # virtual time has no CPU cost, so the test paces the replay
+        for step in range(60):
+            late.process.run(write_loop.store_once, group)
+            await pass_time(0.3)
+            if obstacle == "another voter is down" and step == 1:
+                await other.stop()
+            if replica.applied_index >= missed:
+                break
+        assert replica.applied_index >= missed
+        counts = late.node.snapshots.installer.counts
+        assert (counts.completed, counts.aborted) == (int(obstacle == "none"), 0)
+
+    run_without_faults(scenario)
