@@ -104,6 +104,8 @@ LAG_REPORTS_LEVEL = 5
 """A node that supports this level reports its lag, whatever the level of its cluster."""
 PYTHON_PATTERNS_LEVEL = 5
 """Every leader reads a compiled pattern as Python does."""
+LARGE_STEPS_LEVEL = 5
+"""All replicas apply the steps of index builds and drops fast enough for larger ones."""
 EMPTY_BUILDS_LEVEL = 5
 """An index build counts the records that get no entry."""
 CLOCK_READINGS_LEVEL = 5

@@ -6,15 +6,11 @@ A partition that has nothing to build takes the steps of its survey (survey.py).
 Followers apply each step as soon as it is committed, because applying many at once would delay client commands.
 """
 
-from collections.abc import Sequence
-
-from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of
 from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
-from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, SURVEYS_LEVEL
+from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, LARGE_STEPS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -23,31 +19,23 @@ from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..runtime.slices import with_pauses
 from ..statemachine.array_fields import DONE, NOT_BEGUN
-from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, has_built_no_entry, load_copy
-from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
-from ..statemachine.encoding import (
-    DERIVED,
-    NO_INDEXES,
-    ROW_HEAD_BYTES,
-    StoredRecord,
-    decode_indexes,
-    decode_row,
-    encode_derived,
-    with_derived,
-)
+from ..statemachine.catalog import BUILDING, encode_index_command, load_copy
+from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.records import RecordStateMachine
-from ..statemachine.stored_names import stored_name
 from ..storage import keyspace
-from ..storage.checksums import Damaged, verify_checksum
+from ..storage.checksums import Damaged
 from ..storage.engine import Reader
 from .build_quotas import BuildQuotas, BuildRoom
 from .expired_records import is_expired, remove_expired
+from .step_draft import StepDraft
 from .survey import next_survey_step
 from .unique_steps import claim_entries
 
-STEP_RECORDS_MAX = 64
-STEP_BYTES_MAX = 64 * KIB
-"""What a step reads, and what it adds. Raising them delays the commands of clients for longer."""
+STEP_RECORDS_MAX = 256
+STEP_BYTES_MAX = 256 * KIB
+"""What a step reads. Raising them saves commits, and delays the commands of clients for longer."""
+SMALL_STEP_RECORDS_MAX = 64
+"""For replicas of earlier releases, which apply steps more slowly, and for claims, which must fit into one command."""
 
 PAUSE_FACTOR, PAUSE_FACTOR_BUSY = 1, 4
 """The pause after a step, as a multiple of the time until it was applied, which grows with the load of its replicas.
@@ -135,17 +123,18 @@ class IndexBuilder:
             if (index := load_copy(engine, group).unfinished) is None:
                 return False
             room = self._quotas.room_for_step(index.entry, machine.state.mode)
-            step = await with_pauses(next_step(engine, group, stamp, index, room), work_max=SLICE_WORK_MAX)
+            level = self._context.topology_store.topology.feature_level
+            step = await with_pauses(next_step(engine, group, stamp, index, room, level), work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
-            unfit = [record.key for record in step.records if record.problem]
+            unfit = [record.key for record in step.records[:] if record.problem]
             expired = [key for key in unfit if is_expired(key, group, self._context, self._router)]
         except Damaged as error:
             self._repair(group, error)
             return False
         if expired:  # a step ignores the problem of a record that is gone
             await remove_expired(expired, group, self._context, self._router)
-        if index.entry.is_unique:
+        if _takes_claims(index):
             timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
             await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
         if not self._has_work(group):
@@ -167,7 +156,14 @@ class IndexBuilder:
         else:
             try:
                 outline = machine.indexes.outline(engine)
-                steps = next_survey_step(engine, group, outline, state.survey_position, covers_nesting=covers_nesting)
+                steps = next_survey_step(
+                    engine,
+                    group,
+                    outline,
+                    state.survey_position,
+                    covers_nesting=covers_nesting,
+                    covers_arrays=state.survey != DONE,
+                )
                 command = IndexCommand(survey_step=await with_pauses(steps))
             except Damaged as error:
                 self._repair(group, error)
@@ -188,11 +184,9 @@ class IndexBuilder:
         if self._context.topology_store.topology.feature_level < EMPTY_BUILDS_LEVEL:
             step.records_without_entries = step.records_filtered_out = 0
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
-        cost = cost_to_append(
-            len(command), [(each.key, with_derived(NO_INDEXES, each.entries)) for each in step.records]
-        )
+        stored_bytes = _stored_bytes(step, command)
         mutations = max(1, len(step.records))
-        applied = self._replication.proposals.propose(group, command, now_ms, mutations, stored_bytes=cost.stored)
+        applied = self._replication.proposals.propose(group, command, now_ms, mutations, stored_bytes=stored_bytes)
         self.records += step.examined
         if not step.next:
             figures = {"partition": partition_of_group(group), "index": index.entry.name}
@@ -201,66 +195,32 @@ class IndexBuilder:
 
 
 def next_step(
-    reader: Reader, group: int, stamp: int, index: LocalIndex, room: BuildRoom | None = None
+    reader: Reader,
+    group: int,
+    stamp: int,
+    index: LocalIndex,
+    room: BuildRoom | None = None,
+    level: int = LARGE_STEPS_LEVEL,
 ) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
-    It reads all its rows before the first pause. It ends after a slice of work, because replicas apply it at once.
+    It reads all its rows before the first pause. `level` is the feature level of the cluster.
     """
-    entry = index.entry
-    name = stored_name(entry)
-    definition = definition_of(entry)
-    deriver = deriver_of(definition) if index.state == BUILDING else deriver_of()
-    bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
+    bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(index.entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
-    step, size, examined = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0, 0
-    cost, room, no_room = Cost(), room or BuildRoom(), ""
-    is_empty = index.state == BUILDING and has_built_no_entry(index)
-    for stored_key, stored in reader.scan(start, end, limit=STEP_RECORDS_MAX, bytes_max=STEP_BYTES_MAX):
-        key, row = stored_key[keyspace.PREFIX_BYTES :], verify_checksum(stored)
-        record, derived = _decoded(row)
-        cost.work += decoding_work(row[ROW_HEAD_BYTES:])
-        try:
-            entries = yield from cost.counting(deriver.entries_sliced(key, record.value))
-            if entries:
-                check_total(entry.name, [*(each for each in derived if each[0] != name), *entries])
-        except NotIndexable as error:
-            step.records.add(key=key, version=record.version, problem=str(error))
-        else:
-            is_empty = is_empty and not entries
-            if is_empty:
-                yield from cost.counting(_count_without_entry(step, definition, record.value))
-            old = [each for each in derived if each[0] == name]
-            if entries and entries != old and (no_room := room.problem(key)):
-                step.records.add(key=key, version=record.version, problem=no_room)
-            elif entries != old:
-                cost.work += (len(entries) + len(old)) * (len(key) + ROW_WORK)
-                encoded = encode_derived(entries)
-                step.records.add(key=key, version=record.version, entries=encoded)
-                size += len(encoded)
-                room.add(key, encoded)
-        examined += 1
-        if size >= STEP_BYTES_MAX or cost.work >= SLICE_WORK_MAX or no_room or room.is_spent:
-            break
-    step.examined = examined
-    # Only an applied failure lets it skip the rest. Replicas ignore the problem of a record that has changed since,
-    # and would then call the index ready (P15).
-    if examined and not (no_room and index.records_failed):
-        step.next = key + b"\x00"
-    return step
+    is_small = level < LARGE_STEPS_LEVEL or _takes_claims(index)
+    limit = min(STEP_RECORDS_MAX, SMALL_STEP_RECORDS_MAX) if is_small else STEP_RECORDS_MAX
+    rows = reader.scan(start, end, limit=limit, bytes_max=STEP_BYTES_MAX)
+    return (yield from StepDraft(stamp=stamp, index=index, room=room or BuildRoom()).fill(rows))
 
 
-def _decoded(row: bytes) -> tuple[StoredRecord, Sequence[tuple[str, bytes]]]:
-    """The record and its derived entries. Raises Damaged."""
-    try:
-        return decode_row(row), decode_indexes(row[ROW_HEAD_BYTES:], DERIVED)
-    except ValueError as error:
-        raise Damaged(f"a row can't be read: {error}") from error
+def _takes_claims(index: LocalIndex) -> bool:
+    return index.entry.is_unique and index.state == BUILDING
 
 
-def _count_without_entry(step: IndexStep, definition: IndexDefinition, value: bytes) -> Sliced[None]:
-    """It is normal that no record matches the filter of a partial index, so those records are counted separately."""
-    if definition.filter is None or (yield from definition.filter.matches_sliced(value)):
-        step.records_without_entries += 1
-    else:
-        step.records_filtered_out += 1
+def _stored_bytes(step: IndexStep, command: bytes) -> int:
+    """About its `Cost.stored`: an entry is stored in the log, in its record, and in an index row with the key."""
+    further_entries = command.count(keyspace.END) // 2 - len(step.records)
+    if further_entries <= 0:
+        return 3 * len(command)
+    return 3 * len(command) + further_entries * max([len(each.key) for each in step.records], default=0)

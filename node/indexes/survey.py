@@ -8,20 +8,29 @@ from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import SurveyStep
 from ..statemachine.array_fields import array_fields_in
 from ..statemachine.catalog import Outline
-from ..statemachine.cost import ENTRY_WORK, ROW_WORK
-from ..statemachine.encoding import ROW_HEAD_BYTES
-from ..statemachine.index_rows import stored_entries
+from ..statemachine.cost import ENTRY_WORK, ROW_WORK, entries_in
+from ..statemachine.encoding import ROW_HEAD_BYTES, stored_entries
 from ..statemachine.nested_arrays import nested_indexes_in
 from ..storage import keyspace
-from ..storage.checksums import verify_checksum
+from ..storage.checksums import verify_checksums
 from ..storage.engine import Reader
 
 SURVEY_STEP_WORK_MAX = 1_024 * KIB
 """Raising it makes fewer commands, and lets the builds of other partitions wait for longer."""
 
+SCANNED_ROW_WORK = 256
+SCANNED_BYTES_PER_WORK = 4
+"""The price of a row that is only read and searched for a byte, which is much cheaper than parsing it."""
+
 
 def next_survey_step(
-    reader: Reader, group: int, outline: Outline, position: bytes, *, covers_nesting: bool = False
+    reader: Reader,
+    group: int,
+    outline: Outline,
+    position: bytes,
+    *,
+    covers_nesting: bool = False,
+    covers_arrays: bool = True,
 ) -> Sliced[SurveyStep]:
     """It reads only the keys that some index is on. Raises Damaged."""
     found: set[int] = set()
@@ -45,17 +54,25 @@ def next_survey_step(
             if work >= SURVEY_STEP_WORK_MAX:
                 return step_until(following)
             (rest,) = keyspace.row_ranges([group], keyspace.Bounds(following, end))
-            rows = reader.scan(*rest, limit=per_slice(ROW_WORK), bytes_max=WORK_PER_SLICE)
-            yield ROW_WORK
+            rows = reader.scan(
+                *rest, limit=per_slice(SCANNED_ROW_WORK), bytes_max=SCANNED_BYTES_PER_WORK * WORK_PER_SLICE
+            )
+            payloads = verify_checksums([stored for _, stored in rows])
+            scan_work = ROW_WORK + max(len(rows) * SCANNED_ROW_WORK, sum(map(len, payloads)) // SCANNED_BYTES_PER_WORK)
+            yield scan_work
             if not rows:
                 break
-            for _, stored in rows:
-                content = verify_checksum(stored)[ROW_HEAD_BYTES:]
-                entries = stored_entries(content)
+            work += scan_work  # only now, because a step must advance before it may end
+            # A nested array takes two brackets. An array field may take none, because it can be a default.
+            suspects = payloads if covers_arrays else [row for row in payloads if row.find(b"[") != row.rfind(b"[")]
+            for row in suspects:
+                content = row[ROW_HEAD_BYTES:]
                 if covers_nesting:
                     nested.update(nested_indexes_in(content, outline))
-                found.update(array_fields_in(entries, outline))
-                work += (row_work := ROW_WORK + len(stored) + ENTRY_WORK * len(entries))
+                if covers_arrays:
+                    found.update(array_fields_in(stored_entries(content), outline))
+                row_work = len(content) + ENTRY_WORK * entries_in(content)[0]
+                work += row_work
                 yield row_work
             following = rows[-1][0][keyspace.PREFIX_BYTES :] + b"\x00"
     return step_until(b"")

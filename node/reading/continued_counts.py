@@ -23,8 +23,7 @@ from ...api._internal.slicing import Sliced, per_slice
 from ...api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ...api.limits import KIB, MIB
 from ..statemachine.contract import load_state
-from ..statemachine.encoding import ROW_HEAD_BYTES
-from ..statemachine.index_rows import stored_entries
+from ..statemachine.encoding import ROW_HEAD_BYTES, stored_entries
 from ..statemachine.query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView

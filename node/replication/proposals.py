@@ -23,10 +23,11 @@ from ..runtime.clock import Clock
 from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
-from ..statemachine.encoding import Verdict, encode_outcome
+from ..statemachine.encoding import Verdict, encode_outcome, with_derived
 from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
+    ENTRIES,
     PRECISE_CONFLICTS,
     PREDECESSOR,
     SET,
@@ -426,7 +427,11 @@ class Proposals:
 def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> Sliced[list[Operation]]:
     completed = list(operations)
     for position, kind, added in additions:
-        completed[position] = with_addition(completed[position], kind, added)
+        operation_kind, key, content = completed[position]
+        if kind == ENTRIES and operation_kind == SET:  # saves validating what this node has just derived
+            completed[position] = SET, key, with_derived(content, added)
+        else:
+            completed[position] = with_addition(completed[position], kind, added)
         if len(added) > SMALL_COMMAND_BYTES_MAX:
             yield cost.parsing_work(added)
     return completed

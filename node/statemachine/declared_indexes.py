@@ -20,7 +20,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
 from ..storage import keyspace
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
-from .array_fields import ArrayFields, array_fields_in
+from .array_fields import UNDER_WAY, ArrayFields, array_fields_in
 from .catalog import (
     BUILDING,
     DERIVING,
@@ -37,17 +37,16 @@ from .catalog import (
     load_copy,
     outline_of,
 )
+from .cost import ENTRY_WORK, ROW_WORK
 from .encoding import (
-    NO_INDEXES,
     NUMBER_BYTES,
     ROW_HEAD_BYTES,
-    replace_derived,
-    split_indexes,
-    split_valid_indexes,
-    with_derived,
+    SIZE_BYTES,
+    stored_entries,
 )
 from .nested_arrays import nested_indexes_in
 from .parts import Parts
+from .row_splicing import split_entry_list, split_row
 from .staged import StagedBatch
 from .stored_names import stored_name
 
@@ -59,8 +58,13 @@ FAILURES_KEPT_UNTIL_BYTES = 2 * MIB
 CATALOG_WORK_FACTOR = 2
 """A command reads, checks and writes the whole catalog, so each of its bytes counts as so many more."""
 
+LISTED_BYTE_WORK = 8
+"""Passing the entries of other indexes in a row costs about so much for each of their bytes."""
+
 STEP_READ_BYTES_MAX = 4 * MIB
 """A step ends early after this, which it reaches only if its records have grown since the leader read them (P12)."""
+
+_BRACKET = ord("[")
 
 
 class DeclaredIndexes:
@@ -131,7 +135,7 @@ class DeclaredIndexes:
         """Apply an INDEX_RECORD, unless its entries were derived under another catalog. Raises Damaged."""
         stamp, entries = int.from_bytes(operand[:NUMBER_BYTES], "big"), operand[NUMBER_BYTES:]
         if stamp == self._state.catalog_stamp:
-            name, end, _ = split_valid_indexes(with_derived(NO_INDEXES, entries))[0].partition(keyspace.END)
+            name, end, _ = split_entry_list(entries)[0].partition(keyspace.END)
             self._index_record(LocalIndex(), name + end, StepRecord(key=key, version=version, entries=entries), staged)
 
     def _adopt(self, copy: CatalogCopy, catalog: Catalog, staged: StagedBatch) -> None:
@@ -198,19 +202,20 @@ class DeclaredIndexes:
         if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
             return
         name = keyspace.escape(stored_name(index.entry).encode())
-        has_problems = any(record.problem for record in step.records)
-        is_full = has_problems and copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES
+        is_full = copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES
         failures_max = len(index.failures) if is_full else FAILURES_KEPT_MAX
+        self.outline(staged)  # loading it within the loop would end the step earlier than on other replicas
         read_max = staged.bytes_read + STEP_READ_BYTES_MAX
         index.position = step.next
-        staged.prefetch([self._row_prefix + record.key for record in step.records])
-        for count, record in enumerate(step.records):
+        records = step.records[:]
+        staged.prefetch([self._row_prefix + record.key for record in records])
+        for count, record in enumerate(records):
             if staged.bytes_read > read_max:
                 index.position = record.key
                 index.records_done += count
                 return
             self._index_record(index, name, record, staged)
-            if has_problems:
+            if record.problem:
                 del index.failures[failures_max:]
         index.records_done += step.examined
         index.records_without_entries += step.records_without_entries
@@ -223,31 +228,45 @@ class DeclaredIndexes:
         key = record.key
         row_key = self._row_prefix + key
         stored = staged.get(row_key)
-        if stored is None or int.from_bytes((row := verify_checksum(stored))[1:9], "big") != record.version:
+        if stored is None:
+            return
+        row = verify_checksum(stored)
+        version, others, old, rest = split_row(row, name)
+        if version != record.version:
             return
         if record.problem:
             index.records_failed += 1
             index.failures.add(key=key, reason=record.problem, other_key=record.other_key)
-        old_content = row[ROW_HEAD_BYTES:]  # with the expiry, which stays at its end
-        old: list[bytes]
-        try:
-            if old_content.startswith(NO_INDEXES):  # as below, but faster
-                old, content = [], with_derived(old_content, record.entries)
-            else:
-                old, content = split_indexes(old_content), replace_derived(old_content, name, record.entries)
-        except ValueError as error:
-            raise Damaged(f"the index entries of a row can't be read: {error}") from error
-        if self._state.bytes + len(content) < len(old_content):
+        state = self._state
+        new = record.entries
+        size = state.bytes + len(new) - len(old)
+        if size < 0:
             raise Damaged("the group has more records than its state says")
-        self._state.bytes += len(content) - len(old_content)
+        state.bytes = size
+        content = b"".join(((len(others) + len(new)).to_bytes(SIZE_BYTES), others, new, rest))
         staged.changes[row_key] = add_checksum(row[:ROW_HEAD_BYTES] + content)
-        staged.cost.add_rows(written=len(key) + len(content))
-        entries = split_valid_indexes(content)
-        self.note_entries(entries, staged)
-        self.note_value(content, staged)
-        lost, gained = staged.cost.add_entries(key, old, entries)
-        staged.changes.update((self._index_prefix + entry + key, None) for entry in lost)
-        staged.changes.update((self._index_prefix + entry + key, b"") for entry in gained)
+        if state.survey == UNDER_WAY:  # as in 0.4.0. Afterwards, the arrays of the other indexes are known.
+            self.note_entries(stored_entries(content), staged)
+        if _BRACKET in rest:
+            self.note_value(content, staged)
+        cost = staged.cost
+        cost.written += (written := len(key) + len(content))
+        cost.work += written + len(others) * LISTED_BYTE_WORK
+        changed = old + new
+        if changed.count(keyspace.END) != 2:
+            self._replace_index_rows(key, split_entry_list(old), split_entry_list(new), staged)
+            return
+        # The same, but faster, for a record that gains or loses its only entry.
+        staged.changes[self._index_prefix + changed[SIZE_BYTES:] + key] = b"" if new else None
+        cost.work += len(changed) + len(key) + ROW_WORK + ENTRY_WORK
+
+    def _replace_index_rows(self, key: bytes, old: list[bytes], new: list[bytes], staged: StagedBatch) -> None:
+        self.note_entries(new, staged)
+        lost, gained = staged.cost.add_entries(key, old, new)
+        for entry in lost:
+            staged.changes[self._index_prefix + entry + key] = None
+        for entry in gained:
+            staged.changes[self._index_prefix + entry + key] = b""
 
 
 @lru_cache(maxsize=OUTLINES_CACHED_MAX)

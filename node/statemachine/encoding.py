@@ -17,11 +17,13 @@ A FOUND row has its remaining time in place of its expiry.
 
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
+from functools import lru_cache
 from struct import Struct, error
 from typing import NamedTuple, TypeAlias
 
 import msgspec
 
+from ..storage.checksums import Damaged
 from ..storage.keyspace import END, escape, split_component
 
 CREATED = 1
@@ -84,6 +86,7 @@ IndexEntry: TypeAlias = tuple[str, bytes]
 """(name, value)."""
 
 _read_size = Struct(">I").unpack_from
+_write_size = Struct(">I").pack
 _ROW_HEAD = Struct(">cQQI")
 """With the size of the index entries."""
 _DERIVED_SIZE_START = b"\x80\x00"
@@ -98,7 +101,7 @@ def is_valid_content(content: bytes) -> bool:
 
 def is_valid_derived(entries: bytes) -> bool:
     """Whether `encode_derived` can have written these bytes."""
-    return _has_only(len(entries).to_bytes(SIZE_BYTES, "big") + entries, DERIVED)
+    return not entries or _has_only(_write_size(len(entries)) + entries, DERIVED)
 
 
 def _has_only(content: bytes, mark: int) -> bool:
@@ -109,11 +112,11 @@ def _has_only(content: bytes, mark: int) -> bool:
         while start < end:
             entry_start = start + SIZE_BYTES
             start = entry_start + (_read_size(content, start)[0] ^ mark)  # with the wrong mark, far beyond the end
-            entry = content[entry_start:start]
-            if entry.count(END) != 2 or entry[-2:] != END:
+            name, _value, rest = content[entry_start:start].split(END)
+            if rest:
                 return False
-            if not entry.isascii():
-                split_component(entry)[0].decode()
+            if not name.isascii():
+                split_component(name + END)[0].decode()
     except (ValueError, error):
         return False
     return start == end <= len(content)
@@ -123,9 +126,14 @@ def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
     """The entries of declared indexes, as a content has them."""
     parts: list[bytes] = []
     for name, value in entries:
-        entry = escape(name.encode()) + escape(value)
-        parts += ((DERIVED | len(entry)).to_bytes(SIZE_BYTES, "big"), entry)
+        entry = _escaped_name(name) + escape(value)
+        parts.append(_write_size(DERIVED | len(entry)) + entry)
     return b"".join(parts)
+
+
+@lru_cache(maxsize=1_024)
+def _escaped_name(name: str) -> bytes:
+    return escape(name.encode())
 
 
 def has_derived(content: bytes, entry: IndexEntry) -> bool:
@@ -146,18 +154,6 @@ def with_derived(content: bytes, entries: bytes) -> bytes:
     size: int = _read_size(content)[0]
     end = SIZE_BYTES + size
     return (size + len(entries)).to_bytes(SIZE_BYTES, "big") + content[SIZE_BYTES:end] + entries + content[end:]
-
-
-def replace_derived(content: bytes, name: bytes, entries: bytes) -> bytes:
-    """Replace the derived entries of one index, whose `name` is escaped. Raises ValueError."""
-    start, parts = SIZE_BYTES, []
-    for entry in split_indexes(content):
-        end = start + SIZE_BYTES + len(entry)
-        if not (content[start] & 0x80 and entry.startswith(name)):
-            parts.append(content[start:end])
-        start = end
-    kept = b"".join(parts)
-    return (len(kept) + len(entries)).to_bytes(SIZE_BYTES, "big") + kept + entries + content[start:]
 
 
 def encode_content(value: bytes, indexes: Iterable[IndexEntry] = ()) -> bytes:
@@ -210,6 +206,14 @@ def split_indexes(content: bytes) -> list[bytes]:
     if start != end or end > len(content):
         raise ValueError("the index entries are incomplete")
     return entries
+
+
+def stored_entries(content: bytes) -> list[bytes]:
+    """Raises Damaged: in a row from a snapshot, the checksum can be right although the content is not."""
+    try:
+        return [] if content == NO_INDEXES else split_indexes(content)
+    except ValueError as error:
+        raise Damaged(f"the index entries of a row can't be read: {error}") from error
 
 
 class StoredRecord(NamedTuple):

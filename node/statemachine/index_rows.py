@@ -20,7 +20,7 @@ from ..storage.engine import Reader
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, kind_range, prefix, row_key
 from .cost import ENTRY_WORK, ROW_WORK, Cost
 from .declared_indexes import DeclaredIndexes
-from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_indexes, split_valid_indexes
+from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_valid_indexes, stored_entries
 from .entry_progress import EntryProgress
 from .staged import StagedBatch
 from .unique_entries import UniqueEntries, name_of
@@ -54,13 +54,17 @@ class IndexRows:
         entries = split_valid_indexes(new)
         if len(entries) > 1:  # never later, because replicas do not postpone the same records
             self._indexes.note_entries(entries, staged)
-        old = without_value(old_content)
+        old = NO_INDEXES if old_content is NO_INDEXES else without_value(old_content)
         count = (old.count(END) + new.count(END)) // 2
         work = len(old) + len(new) + count * (len(key) + ROW_WORK + ENTRY_WORK)
         # Once a record is postponed, its old content no longer says what the index has. So all later ones are, too.
         if self._state.postponed_records or staged.cost.work + work > staged.postpone_at_work:
             staged.cost.work += work  # ends the slice as soon as the command allows that
             self._postpone(key, old, new, staged)
+        elif old == NO_INDEXES:  # as below, but faster
+            staged.cost.written += len(new) - SIZE_BYTES + len(entries) * (len(key) - SIZE_BYTES)
+            staged.cost.work += work
+            self._write(key, (), entries, staged)
         else:
             self._write(key, *staged.cost.add_entries(key, stored_entries(old), entries), staged)
 
@@ -174,14 +178,6 @@ def possible_entries(content: bytes, names: Iterable[bytes]) -> Iterator[bytes]:
         while start >= 0 and (end := content.find(END, start + len(name))) >= 0:
             yield content[start : end + len(END)]
             start = content.find(name, start + 1)
-
-
-def stored_entries(content: bytes) -> list[bytes]:
-    """Raises Damaged: in a row from a snapshot, the checksum can be right although the content is not."""
-    try:
-        return [] if content == NO_INDEXES else split_indexes(content)
-    except ValueError as error:
-        raise Damaged(f"the index entries of a row can't be read: {error}") from error
 
 
 def postponed_key(group: int, key: bytes) -> bytes:

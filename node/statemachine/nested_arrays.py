@@ -11,7 +11,7 @@ from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api.limits import KIB
 from ..storage.keyspace import END
 from .catalog import Outline
-from .encoding import split_valid_indexes, value_of
+from .encoding import stored_entries, value_of
 
 SEARCHED_BYTES_MAX = 64 * KIB
 """A larger value with two opening brackets counts as nested, because searching it would stall the node (P8)."""
@@ -22,7 +22,7 @@ _NAME_OF_ARRAY = re.compile(rb'\[(?=\s*+:\s*+"([^"]*+)"(\\?))')
 
 
 def nested_indexes_in(content: bytes, outline: Outline) -> list[int]:
-    """Returns the ids of those indexes, for the valid content of a row."""
+    """Returns the ids of those indexes, for the content of a row. Raises Damaged."""
     value = value_of(content)
     if value.find(b"[") == value.rfind(b"["):
         return []
@@ -33,7 +33,7 @@ def nested_indexes_in(content: bytes, outline: Outline) -> list[int]:
             return []
         names = _names_of_arrays(backwards)
     found = []
-    for index in dict.fromkeys(entry.partition(END)[0] for entry in split_valid_indexes(content)):
+    for index in dict.fromkeys(entry.partition(END)[0] for entry in stored_entries(content)):
         position = outline.declared_by_entry_name.get(index + END)
         if position is not None and (names is None or names & _names_on_paths(outline.definitions[position])):
             found.append(outline.ids[position])

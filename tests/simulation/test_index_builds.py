@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.damage import replace
+from support.reference_steps import replace_derived
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -20,7 +21,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_UNKNOWN,
 )
 from ringhold.node.indexes import builder
-from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, encode_derived, replace_derived
+from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, encode_derived
 from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, verify_checksum

@@ -164,5 +164,5 @@ def test_nested_arrays_of_an_earlier_level_are_found_by_a_second_survey():
         group.apply(encode_index_command(IndexCommand(begins_survey=True, begins_nesting_survey=is_second)))
         take_step()
         assert (known(group), nested(group)) == (set(), None)
-    take_step(covers_nesting=True)
+    take_step(covers_nesting=True, covers_arrays=False)
     assert nested(group) == {1}

@@ -112,8 +112,8 @@ def test_replacing_many_entries_takes_linear_time(monkeypatch):
             comparisons.append(other)
             return bytes.__eq__(self, other)
 
-    split = index_rows.split_indexes
-    monkeypatch.setattr(index_rows, "split_indexes", lambda content: list(map(Counted, split(content))))
+    split = index_rows.stored_entries
+    monkeypatch.setattr(index_rows, "stored_entries", lambda content: list(map(Counted, split(content))))
     group = Group()
     group.apply(DECLARE)
     for first in (0, 64):

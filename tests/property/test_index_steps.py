@@ -1,0 +1,174 @@
+"""Builds and drops splice rows, and must store the same bytes as replicas that decode them (P15)."""
+
+import pickle
+from random import Random
+
+import pytest
+from support import reference_steps, step_replay
+from support.index_cases import random_definition, random_record
+from support.indexed_group import IndexedGroup
+from support.record_group import START_MS
+from support.releases import FORMAT_5
+from support.step_replay import GROUP, RecordingReplica, replayed
+
+from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
+from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
+    FATE_THEN,
+    Catalog,
+    IndexCommand,
+    LocalIndex,
+    TransactionStep,
+)
+from ringhold.node.indexes import builder
+from ringhold.node.indexes.survey import next_survey_step
+from ringhold.node.statemachine import operations
+from ringhold.node.statemachine.array_fields import DONE, NOT_BEGUN
+from ringhold.node.statemachine.catalog import BUILDING, encode_index_command, entry_of
+from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.statemachine.derivation import additions_to
+from ringhold.node.statemachine.encoding import ROW, encode_content, encode_derived, with_derived
+from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
+from ringhold.node.statemachine.row_splicing import split_row
+from ringhold.node.statemachine.steps import part_id
+from ringhold.node.storage.checksums import Damaged
+from ringhold.node.storage.keyspace import escape
+
+NAMES = ("i", "ii", "a", "\0i", "À")
+"""They end like each other, like indexed values, or like the first byte of a size."""
+
+
+class History:
+    """Random writes, transactions, catalogs, surveys and steps. A step may be outdated when it applies."""
+
+    def __init__(self, seed: int, level: int) -> None:
+        self.replica = RecordingReplica()
+        self.met_prepared_part = False
+        self._rng = Random(seed)
+        self._level = level
+        self._state = self.replica.machine.state
+        self._now_ms = START_MS
+        self._version = 0
+        self._entries = {}
+        if seed % 2:
+            self._submit(Command(b"watch", START_MS, operations.encode_operation(operations.KEEP_HISTORY, b"")))
+        for _ in range(8):
+            self._write()
+        for _ in range(6):
+            self._change_catalog()
+            if self._rng.random() < 0.5:
+                self._survey()
+            while self._state.has_unfinished_index and self._rng.random() < 0.95:
+                self._step()
+
+    def _apply(self, command: bytes) -> None:
+        self._now_ms += 1
+        self.replica.apply(command, self._now_ms)
+
+    def _submit(self, command: Command) -> None:
+        encoded = command.encode()
+        if stamp := self._state.catalog_stamp:
+            derivation = self.replica.machine.indexes.derivation(self.replica.engine)
+            additions = finished(additions_to(parse_command(encoded).operations, *derivation))
+            encoded = wrap_command(encoded, stamp, additions)
+        self._apply(encoded)
+
+    def _random_operation(self) -> bytes:
+        rng = self._rng
+        key = b"k%d" % rng.randrange(8)
+        if rng.random() < 0.1:
+            return operations.encode_delete(key)
+        explicit = [("explicit i", rng.choice(NAMES).encode())] * rng.randrange(2)
+        return encode_set(key, random_record(rng), explicit, ttl_ms=rng.choice((0, 0, 5, 1_000)))
+
+    def _write(self) -> None:
+        self._submit(Command(b"%d" % self._now_ms, START_MS, self._random_operation()))
+
+    def _change_catalog(self) -> None:
+        """Drops an index, creates one, or starts a failed build again."""
+        self._version += 1
+        name = self._rng.choice(NAMES)
+        if name in self._entries and self._rng.random() < 0.3:
+            self._entries[name].attempt = self._version
+        elif self._entries.pop(name, None) is None:
+            definition = random_definition(self._rng, name)
+            while definition.rules == SIGNED_RULES and self._level < 5:
+                definition = random_definition(self._rng, name)
+            self._entries[name] = entry_of(definition, self._version)
+        catalog = Catalog(version=self._version, entries=self._entries.values())
+        self._apply(encode_index_command(IndexCommand(catalog=catalog)))
+
+    def _survey(self) -> None:
+        nesting = self._level >= 5
+        if self._state.survey == NOT_BEGUN:
+            self._apply(encode_index_command(IndexCommand(begins_survey=True, begins_nesting_survey=nesting)))
+        elif self._state.survey != DONE:
+            outline = self.replica.machine.indexes.outline(self.replica.engine)
+            step = finished(next_survey_step(self.replica.engine, GROUP, outline, b"", covers_nesting=nesting))
+            self._apply(encode_index_command(IndexCommand(survey_step=step)))
+
+    def _step(self) -> None:
+        step = self.replica.make_step(self._rng.choice((None, None, None, 0, 30, 1_000)))
+        attempt = b"%16d" % self._now_ms
+        if self._rng.random() < 0.3:
+            self._write()
+        if self._rng.random() < 0.2:
+            part = operations.encode_transaction(b"k0", [], [self._random_operation()], [])
+            prepare = TransactionStep(attempt=attempt, prepare={"home": 1, "attempt_anchor_ms": START_MS})
+            self._submit(Command(part_id(attempt, 0), START_MS, part, owner=b"", step=prepare))
+        self._apply(encode_index_command(IndexCommand(step=step)))
+        if self._state.prepared_parts:
+            self.met_prepared_part = True
+            finish = TransactionStep(attempt=attempt, finish=FATE_THEN)
+            self._apply(Command(part_id(attempt, 0), START_MS, is_resolve=True, owner=b"", step=finish).encode())
+
+
+@pytest.mark.parametrize("seeds", [3, pytest.param(300, marks=pytest.mark.exhaustive)])
+def test_splicing_stores_what_decoding_does(seeds, monkeypatch):
+    """After every command all rows are equal, including the counters and array fields in the group's state."""
+    histories = [History(seed, level=5) for seed in range(seeds)]
+    assert any(each.met_prepared_part for each in histories)
+    monkeypatch.setattr(DeclaredIndexes, "_index_record", reference_steps.index_record)
+    for seed, each in enumerate(histories):
+        assert replayed(each.replica.calls) == each.replica.digests, seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.exhaustive)])
+def test_release_0_4_0_makes_the_same_steps_and_stores_the_same_bytes(seeds, tmp_path):
+    replicas = [History(seed, level=4).replica for seed in range(seeds)]
+    (tmp_path / "calls").write_bytes(pickle.dumps([each.calls for each in replicas]))
+    result = FORMAT_5.python("-P", step_replay.__file__, str(tmp_path / "calls"))
+    assert result.returncode == 0, result.stderr
+    for seed, (replica, line) in enumerate(zip(replicas, result.stdout.splitlines(), strict=True)):
+        assert line.split() == replica.digests, seed
+
+
+def test_a_row_is_split_only_at_its_entries():
+    """Values that imitate a name, a size or a whole entry stay where they are."""
+    rng = Random(0)
+    values = [b"", b"i", b"\x80", b"\x01i", b"x" * 250, b"x" * 300, encode_derived([("i", b"x")])]
+    for _ in range(1_000):
+        explicit, derived = ([(rng.choice(NAMES), rng.choice(values)) for _ in range(rng.randrange(4))] for _ in "ab")
+        name, value = rng.choice(NAMES), rng.choice(values)
+        row = ROW + bytes(16) + with_derived(encode_content(value, explicit), encode_derived(derived))
+        others = encode_content(b"", explicit)[4:] + encode_derived(each for each in derived if each[0] != name)
+        own = encode_derived(each for each in derived if each[0] == name)
+        assert split_row(row, escape(name.encode())) == (0, others, own, value)
+        with pytest.raises(Damaged):
+            split_row(row[: -len(value) - 1], escape(name.encode()))
+
+
+def test_only_cheap_steps_are_large():
+    """Claims and the removal of expired records must fit into a command, and older replicas apply steps slowly."""
+    group = IndexedGroup()
+    group.run(*[encode_set(b"%d" % each, b'{"a":1,"o":{},"l":%a}' % [*range(20)]) for each in range(300)])
+
+    def examined(field, level=5, unique=False):
+        index = LocalIndex(entry=entry_of(IndexDefinition.parse("i", b"", [field], unique), 1), state=BUILDING)
+        return finished(builder.next_step(group.rows, GROUP, 1, index, None, level)).examined
+
+    assert examined("a") == builder.STEP_RECORDS_MAX
+    assert examined("a", level=4) == 64
+    assert max(examined("a", unique=True), examined("o"), examined("l")) <= MUTATIONS_PER_COMMAND_MAX
