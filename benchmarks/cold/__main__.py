@@ -24,7 +24,7 @@ from ..__main__ import positive
 from ..copies.changes import Changes
 from ..copies.folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
 from ..copies.records import PER_CUSTOMER, PREFIX, Dataset, customer_of, key_of, order_of
-from ..copies.speed import RELEASE, RELEASE_COMMIT, unpack_release
+from ..copies.speed import unpack_release
 from ..errors import BenchmarkFailed
 from ..figures import Figure
 from ..machine import describe_machine
@@ -37,6 +37,8 @@ from .disk import SlowDisk
 from .queues import drained_per_fresh
 
 ENGINES = ("rocksdb", "sqlite")
+RELEASE = "0.3.0"
+RELEASE_COMMIT = "28b76f57"
 TARGETS = {"warm_gets": 0.95, "gets": 5.0, "pages": 1.0, "sets": 3.0}
 """By the workload: its rate divided by that of the release."""
 
@@ -206,7 +208,7 @@ def main(arguments: Sequence[str]) -> int:
     folder = new_run_folder(options.folder, "cold")
     report = Report("cold", shlex.join(["python", "-m", "benchmarks.cold", *arguments]), describe_machine(folder))
     try:
-        release = made_once(options.folder / RELEASE_COMMIT, unpack_release)
+        release = made_once(options.folder / RELEASE_COMMIT, lambda folder: unpack_release(folder, RELEASE_COMMIT))
         for engine in options.engines:
             dataset = Dataset(engine, options.records, PARTITIONS, nodes=NODES)
             loaded = loaded_folder(options.folder, dataset, progress, release)

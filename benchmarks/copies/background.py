@@ -22,7 +22,7 @@ from ..moves import UNSCRUBBED
 from ..plan import Progress
 from ..report import progress_printer, wide_console
 from ..servers import Cluster
-from .folders import add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
+from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
 from .ledger import Ledger
 from .records import PREFIX, Dataset
 from .traffic import Traffic
@@ -70,15 +70,23 @@ def kill_and_start(cluster: Cluster) -> Cost:
     return Cost("start", time.monotonic() - began, cluster.cpu_s(), cluster.servers[0].peak_resident_bytes())
 
 
-def run_job(cluster: Cluster, job: str) -> Cost:
+def run_job(cluster: Cluster, job: str, progress: Progress) -> Cost:
     """Raises BenchmarkFailed."""
     (node,) = cluster.servers
     command = [sys.executable, "-P", "-m", "ringhold", "--endpoints", node.address, *JOBS[job].split()]
     output = cluster.folder / f"{job}.out"
     began, cpu_before_s = time.monotonic(), node.cpu_s()
-    with output.open("w") as file:
-        if subprocess.call(command, cwd=cluster.folder, stdout=file, stderr=file):
-            raise BenchmarkFailed(f"{job} has failed; see {output}")
+    with output.open("w") as file, subprocess.Popen(command, cwd=cluster.folder, stdout=file, stderr=file) as process:
+        try:
+            while process.returncode is None:
+                try:
+                    process.wait(PROGRESS_S)
+                except subprocess.TimeoutExpired:
+                    progress(f"  ... {job}: {time.monotonic() - began:.0f} s, CPU {node.cpu_s() - cpu_before_s:.0f} s")
+        finally:
+            process.kill()
+    if process.returncode:
+        raise BenchmarkFailed(f"{job} has failed; see {output}")
     return Cost(job, time.monotonic() - began, node.cpu_s() - cpu_before_s, node.peak_resident_bytes())
 
 
@@ -90,7 +98,7 @@ def costs_of(dataset: Dataset, options: argparse.Namespace, progress: Progress) 
         asyncio.run(write_some(cluster, dataset))
         yield kill_and_start(cluster)
         for job in options.jobs:
-            yield run_job(cluster, job)
+            yield run_job(cluster, job, progress)
             kill_and_start(cluster)
     delete_data(folder)
 

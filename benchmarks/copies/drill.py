@@ -28,6 +28,7 @@ from ..plan import Progress
 from ..report import progress_printer, wide_console
 from ..servers import Cluster, disk_bytes_of
 from ..steady_load import Latencies
+from .background import JOBS, costs_of
 from .changes import Changes, name_of
 from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
 from .ledger import Ledger
@@ -80,6 +81,7 @@ class Outcome:
     disk_bytes_per_record: dict[str, int] = field(default_factory=dict)
     caught_up_from_log: dict[str, bool] = field(default_factory=dict)
     steps: list[Step] = field(default_factory=list)
+    jobs: list[dict[str, object]] = field(default_factory=list)
 
     def save(self) -> None:
         unfinished = self.path.with_suffix(".new")  # a full disk must not cost the earlier figures
@@ -216,6 +218,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     add("--absence-writes", type=positive(float), default=500.0, help="per second meanwhile (default: %(default)s)")
     add("--step-s-max", type=positive(float), default=7_200.0, help="a longer step fails (default: %(default)s)")
     add("--leaders-only", action="store_true", help="do not verify each replica too, which takes three times as long")
+    add("--jobs", nargs="+", choices=JOBS, default=[], help="time these at the end, on one idle node with all records")
     add_folder_option(parser)
     options = parser.parse_args(arguments)
     options.partitions = options.partitions or (1 if options.large else 4)
@@ -238,13 +241,17 @@ def main(arguments: Sequence[str]) -> int:
         with cluster_in(folder / "cluster", dataset) as cluster:
             cluster.wait_until_ready()
             asyncio.run(run(options, dataset, cluster, outcome, progress))
+        delete_data(cluster.folder)
+        for cost in costs_of(dataset, options, progress) if options.jobs else ():
+            outcome.jobs.append(cost._asdict())
+            outcome.save()
+            progress(str(cost))
     except (BenchmarkFailed, RingholdError) as error:
         outcome.verdict = f"failed: {error}"
-        progress(f"the data of the nodes stays in {folder}")
+        progress(f"the data of the nodes stays below {options.folder}")
         return 1
     else:
         outcome.verdict = "passed"
-        delete_data(cluster.folder)
         return 0
     finally:
         progress(f"bytes on disk for a record: {outcome.disk_bytes_per_record}")

@@ -22,13 +22,17 @@ class Copies:
     first_begun_at: float | None = None
     last_completed_at: float | None = None
     abort_reasons: dict[str, int] = field(default_factory=dict)
+    tables: int = 0
+    failed_tables: int = 0
 
     def __str__(self) -> str:
-        return f"copies: {self.begun} begun, {self.completed} completed, {self.aborted} aborted"
+        tables = f"{self.tables} tables, {self.failed_tables} failed"
+        return f"copies: {self.begun} begun, {self.completed} completed, {self.aborted} aborted ({tables})"
 
 
 def copies_of(servers: Iterable[Server], since: float = -inf) -> Copies:
     begun, completed, sizes, reasons = [], [], [], []
+    tables = failed_tables = 0
     for server in servers:
         for event in server.events(containing="snapshot_"):
             at = datetime.fromisoformat(event["time"]).timestamp()
@@ -40,6 +44,9 @@ def copies_of(servers: Iterable[Server], since: float = -inf) -> Copies:
                 case "snapshot_completed":
                     completed.append(at)
                     sizes.append(event["bytes"])
+                    tables += event.get("tables", 0)
+                case "snapshot_table_failed":
+                    failed_tables += 1
                 case "snapshot_aborted":
                     reasons.append(event["reason"])
     return Copies(
@@ -50,4 +57,6 @@ def copies_of(servers: Iterable[Server], since: float = -inf) -> Copies:
         first_begun_at=min(begun, default=None),
         last_completed_at=max(completed, default=None),
         abort_reasons=dict(Counter(reasons)),
+        tables=tables,
+        failed_tables=failed_tables,
     )

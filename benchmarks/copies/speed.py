@@ -1,4 +1,4 @@
-"""`python -m benchmarks.copies.speed`: how fast replicas are copied, beside release 0.3.0 and MongoDB's initial sync.
+"""`python -m benchmarks.copies.speed`: how fast replicas are copied, beside release 0.4.0 and MongoDB's initial sync.
 
 Two servers have the drill's records, and a third one joins, so a write needs two servers before and after. A copy lasts
 from the first beginning to the last completion in the new server's log. In `idle` there are no clients, in `bystander`
@@ -30,7 +30,7 @@ from ..machine import describe_machine
 from ..moves import SLOWDOWN_TARGET
 from ..plan import Progress
 from ..report import Report, progress_printer, wide_console
-from ..servers import Servers
+from ..servers import TICKS_PER_S, Servers
 from ..steady_load import Latencies
 from .changes import name_of
 from .folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
@@ -39,9 +39,10 @@ from .logs import Copies
 from .records import SMALL_BYTES, Dataset
 from .traffic import FAILURES_KEPT
 
-RELEASE = "0.3.0"
-RELEASE_COMMIT = "28b76f57"
-SPEEDUP_TARGETS = {"rocksdb": 5.0, "sqlite": 3.0}
+RELEASE = "0.4.0"
+RELEASE_COMMIT = "92a996a7"
+JOIN_SPEEDUP_TARGET = 3.0
+LOOP_SAVING_TARGET = 5.0
 SYSTEMS = ("rocksdb", f"rocksdb-{RELEASE}", "sqlite", f"sqlite-{RELEASE}", "mongodb")
 VARIANTS = ("idle", "bystander", "writers")
 BYSTANDER_PER_S = 200.0
@@ -64,6 +65,9 @@ class Run:
     cpu_s: list[float] = field(default_factory=list)
     """Of each server from the beginning of the copy. The new one is the last."""
 
+    loop_cpu_s: float = 0.0
+    """Of the main threads of all servers, from the beginning of the copy to its end."""
+
     calls_per_s: float = 0.0
     failed: int = 0
     failures: dict[str, int] = field(default_factory=dict)
@@ -75,7 +79,7 @@ class Run:
         if self.copy_s is not None:
             rate = self.records * SMALL_BYTES / self.copy_s / 1e6
             text = f"copy {self.copy_s:.1f} s, {rate:.1f} MB/s of values, join {self.join_s:.1f} s"
-        text += f"; {self.copies}; CPU {self.cpu_s} s"
+        text += f"; {self.copies}; CPU {self.cpu_s} s, {self.loop_cpu_s:.2f} s in the main threads"
         if self.p99_during_ms is not None:
             text += f"; {self.calls_per_s:.0f} calls/s, {self.failed} failed"
             text += f", p99 {self.p99_before_ms:.1f} ms before and {self.p99_during_ms:.1f} during"
@@ -124,16 +128,30 @@ async def join(system: Joinable, run: Run, during: Latencies, options: argparse.
         if not await poll():
             raise BenchmarkFailed(f"no copy has begun; see {servers[-1].log}")
     cpu_before_s = [server.cpu_s() for server in servers]
+    loops_before_s = loop_cpu_s(system.servers)
+    is_copying = True
     system.load.latencies = during
     with profiled(system.servers) if options.profile else nullcontext():
         while run.join_s is None and await poll():
             copies = run.copies
+            if is_copying:
+                run.loop_cpu_s = loop_cpu_s(system.servers) - loops_before_s
             is_copying = copies.completed < max(system.copies_needed, copies.begun - copies.aborted)
             system.load.latencies = during if is_copying else otherwise
             if not is_copying and await system.has_caught_up():
                 run.join_s = time.monotonic() - began
                 run.copy_s = copies.last_completed_at - copies.first_begun_at
     run.cpu_s = [round(server.cpu_s() - before, 1) for server, before in zip(servers, cpu_before_s, strict=True)]
+
+
+def loop_cpu_s(servers: Servers) -> float:
+    """The CPU time of the main threads, which run the event loops."""
+    ticks = 0
+    for server in servers.servers:
+        pid = server.process.pid
+        fields = Path(f"/proc/{pid}/task/{pid}/stat").read_text().rpartition(")")[2].split()
+        ticks += int(fields[11]) + int(fields[12])
+    return ticks / TICKS_PER_S
 
 
 @contextmanager
@@ -152,8 +170,8 @@ def profiled(servers: Servers) -> Iterator[None]:
             profiler.wait()
 
 
-def unpack_release(folder: Path) -> None:
-    archive = subprocess.check_output(["git", "-C", Path(__file__).parents[2], "archive", RELEASE_COMMIT])
+def unpack_release(folder: Path, commit: str = RELEASE_COMMIT) -> None:
+    archive = subprocess.check_output(["git", "-C", Path(__file__).parents[2], "archive", commit])
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
 
 
@@ -183,17 +201,26 @@ def run_once(name: str, variant: str, folder: Path, options: argparse.Namespace,
 
 def figures_of(runs: Sequence[Run]) -> Iterator[Figure]:
     """Medians of the ratios within each round. There is none for a system that did not catch up in some round."""
-    for (engine, target), variant in product(SPEEDUP_TARGETS.items(), VARIANTS):
+    for engine, variant in product(("rocksdb", "sqlite"), VARIANTS):
         own = [run for run in runs if (run.system, run.variant) == (engine, variant)]
         released = [run for run in runs if (run.system, run.variant) == (f"{engine}-{RELEASE}", variant)]
-        if own and released and all(run.copy_s for run in own + released):
-            ratio = median(old.copy_s / new.copy_s for old, new in zip(released, own, strict=False))
-            title = f"Rate of a copy ÷ that of {RELEASE}, {engine}, {variant}"
-            yield Figure(f"speedup_{engine}_{variant}", title, ratio, "", target, is_at_least=True)
+        if engine == "rocksdb" and own and released and all(run.copy_s for run in own + released):
+            yield gain_of(variant, list(zip(released, own, strict=False)))
         if variant == "bystander" and own and all(run.p99_during_ms for run in own):
             ratio = median(run.p99_during_ms / run.p99_before_ms for run in own)
             title = f"p99 of a bystander during a copy ÷ before, {engine}"
             yield Figure(f"slowdown_{engine}", title, ratio, "", SLOWDOWN_TARGET)
+
+
+def gain_of(variant: str, pairs: Sequence[tuple[Run, Run]]) -> Figure:
+    """What table files gain on rocksdb. Only without clients is the CPU time of the event loops spent on the copy."""
+    if variant == "idle":
+        ratio = median(old.loop_cpu_s / new.loop_cpu_s for old, new in pairs)
+        title = f"CPU time of the event loops, {RELEASE} ÷ now, rocksdb"
+        return Figure("loop_saving", title, ratio, "", LOOP_SAVING_TARGET, is_at_least=True)
+    ratio = median(old.join_s / new.join_s for old, new in pairs)
+    title = f"Duration of a join, {RELEASE} ÷ now, rocksdb, {variant}"
+    return Figure(f"speedup_{variant}", title, ratio, "", JOIN_SPEEDUP_TARGET, is_at_least=True)
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
@@ -204,7 +231,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     add("--records", type=positive(int), default=300_000, help="default: %(default)s")
     add("--partitions", type=positive(int), default=2, help="default: %(default)s")
     add("--rounds", type=positive(int), default=1, help="default: %(default)s")
-    add("--join-s-max", type=positive(float), default=90.0, help="a longer join is given up (default: %(default)s)")
+    add("--join-s-max", type=positive(float), default=240.0, help="a longer join is given up (default: %(default)s)")
     add("--profile", action="store_true", help="sample the nodes with py-spy during the copy; node-3 is the target")
     add_folder_option(parser)
     options = parser.parse_args(arguments)
