@@ -58,6 +58,11 @@ class MemoryBudget:
         return self.total_bytes // 16
 
     @property
+    def table_exports(self) -> int:
+        """Child processes that write RocksDB tables for snapshots. The smallest budget has no room for one."""
+        return min(4, max(0, self.total_bytes - BUDGET_BYTES_MIN) // (128 * MIB))
+
+    @property
     def request_bytes(self) -> int:
         """Requests in progress. A command is also in the logs of its replicas, encoded and parsed."""
         return self.total_bytes // 32

@@ -493,6 +493,7 @@ INTERNALS = {
     "integrations/celery/backend.py": "celery",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
+    "node/storage/rocksdb/table_writer.py": "rocksdict",
     "node/storage/rocksdb/views.py": "rocksdict",
     "node/storage/sqlite/connections.py": "sqlitedict",
 }

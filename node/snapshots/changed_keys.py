@@ -59,9 +59,23 @@ class ChangedKeys:
         if not counted:
             self._recent_bytes += len(key)
         if self._recent_bytes >= RECENT_BYTES_MAX:
-            self._packed.append(zlib.compress(msgpack.encode(self._take_recent()), 1))
-            self.packed_bytes += len(self._packed[-1])
+            self._pack_recent()
         return chunks - counted
+
+    def move_to(self, other: "ChangedKeys") -> None:
+        """Add all keys to `other`. None may have been taken, and this object is not used afterwards."""
+        if self._recent:
+            self._pack_recent()
+        other.add_packed(self._packed, self._owed_chunks)
+
+    def add_packed(self, packed: deque[bytes], chunks: float) -> None:
+        self._packed += packed
+        self.packed_bytes += sum(map(len, packed))
+        self._owed_chunks += chunks
+
+    def _pack_recent(self) -> None:
+        self._packed.append(zlib.compress(msgpack.encode(self._take_recent()), 1))
+        self.packed_bytes += len(self._packed[-1])
 
     def take(self) -> bytes:
         if not self._next and self._packed:

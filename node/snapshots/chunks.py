@@ -18,10 +18,12 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
 from ..statemachine.instants import LISTED_MAX
-from ..storage.checksums import Damaged, decode_message, verify_checksums
-from ..storage.engine import Reader, Row, WriteBatch
-from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range
+from ..storage.checksums import Damaged, decode_message
+from ..storage.engine import KeyRange, Reader, Row, WriteBatch
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, prefix
+from ..storage.row_checks import verify_rows
 from ..storage.space import row_disk_bytes
+from ..storage.tables import TablePart
 
 SNAPSHOT_KINDS = (
     Kind.ROW,
@@ -44,9 +46,6 @@ callbacks on both sides (P8)."""
 
 CHUNK_ROWS_MAX = 1024
 """Limits the time that a chunk of many small rows takes."""
-
-CHECKSUMMED_KINDS = tuple(kind for kind in SNAPSHOT_KINDS if kind not in (Kind.INDEX, Kind.EXPIRY))
-"""The kinds of rows that have a checksum. Index entries and expiry entries are keys without a value."""
 
 STATE_NUMBERS = tuple(
     each.name
@@ -71,13 +70,14 @@ def snapshot_ranges(group: int) -> list[Bounds]:
 
 
 def checksum_of(chunk: SnapshotChunk, previous_checksum: int) -> int:
-    """xxh3_64 of `is_last`; state, keys and values, each with its length; and the changes."""
+    """xxh3_64 of `is_last`; state, keys and values, each with its length; the changes; and the table part."""
     digest = xxh3_64(_LAST if chunk.is_last else _NOT_LAST, seed=previous_checksum)
     parts = [chunk.state]
     for row in chunk.rows:
         parts += (row.key, row.value)
     digest.update(b"".join([piece for part in parts for piece in (_LENGTH(len(part)), part)]))
     digest.update(chunk.changes)
+    digest.update(chunk.table_part)
     return digest.intdigest()
 
 
@@ -115,13 +115,28 @@ def batch_of(chunk: SnapshotChunk, group: int, after_key: bytes) -> WriteBatch:
             raise InvalidChunk("the rows of the chunk are out of order")
         after_key = row.key
         batch.put(after_key, row.value)
-    if not batch and not chunk.is_last:
+    if not batch and not chunk.is_last and not chunk.HasField("changes"):
         raise InvalidChunk("only the last chunk may have no rows")
     ends = dict(snapshot_ranges(group))
     has_own_ranges = all(start < end <= ends.get(_prefix_of(start), b"") for start, end in batch.range_deletes)
     if not has_own_ranges or not set(map(_prefix_of, batch.changes)) <= ends.keys():
         raise InvalidChunk("the chunk contains a row of another group")
     return batch
+
+
+def table_part_of(chunk: SnapshotChunk, group: int, offset: int) -> TablePart | None:
+    """`offset` is the size of the incomplete table that has arrived, or 0. Raises InvalidChunk."""
+    if not (encoded := chunk.table_part):
+        return None
+    try:
+        part = TablePart.decode(encoded)
+    except ValueError as error:
+        raise InvalidChunk(f"the table part in the chunk can't be decoded: {error}") from error
+    if part.offset not in (0, offset) or (chunk.is_last and not part.ends_table):
+        raise InvalidChunk("a part of a table is missing")
+    if not any(_prefix_of(part.last_key) == prefix(kind, group) for kind in SNAPSHOT_KINDS):
+        raise InvalidChunk("the chunk contains a table of another group")
+    return part
 
 
 def _decode_changes(encoded: bytes) -> WriteBatch:
@@ -156,14 +171,6 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
     return state
 
 
-def verify_rows(kind: int, values: Sequence[bytes]) -> None:
-    """Raises Damaged if a stored row is not what was written. Rows are verified before they are sent."""
-    if kind in CHECKSUMMED_KINDS:
-        verify_checksums(values)
-    elif any(values):
-        raise Damaged("an index entry has a value")
-
-
 class SnapshotRows:
     """The *walk*: reads the rows of a group in the order of their keys, a chunk at a time, and verifies them.
 
@@ -178,6 +185,8 @@ class SnapshotRows:
         self._limit = CHUNK_ROWS_MAX
         """A scan counts only the bytes of values. So where keys are long, it asks for fewer rows."""
         self._bytes_read = self._disk_bytes_read = 0
+        self.range_bytes_read = 0
+        """Of the kind of rows that the walk is in."""
 
     @property
     def is_at_end(self) -> bool:
@@ -188,6 +197,23 @@ class SnapshotRows:
         """The walk has passed all lower keys, and no other."""
         return self._ranges[0][0] if self._ranges else b"\xff"
 
+    @property
+    def rest_of_range(self) -> KeyRange:
+        return self._ranges[0]
+
+    def pass_part(self, part: TablePart) -> None:
+        """Count a part of a table that begins at `position`, and move behind the table after its last part."""
+        if part.rows:
+            self._count_read(part.rows, part.row_bytes, part.value_bytes)
+        if part.ends_range:
+            self._end_range()
+        elif part.ends_table:
+            self._ranges[0] = (part.last_key + b"\x00", self._ranges[0][1])
+
+    def _end_range(self) -> None:
+        del self._ranges[0]
+        self.range_bytes_read = 0
+
     def next_rows(self) -> list[Row]:
         """The rows of the next chunk. There is at least one, unless the walk ends. Raises Damaged."""
         rows: list[Row] = []
@@ -197,7 +223,7 @@ class SnapshotRows:
             limit = min(self._limit, CHUNK_ROWS_MAX - len(rows))
             found = self._reader.scan(start, end, limit=limit, bytes_max=bytes_left)
             if not found:
-                del self._ranges[0]
+                self._end_range()
                 continue
             values = list(map(value_of, found))
             verify_rows(start[0], values)
@@ -212,6 +238,7 @@ class SnapshotRows:
 
     def _count_read(self, rows: int, size: int, value_bytes: int) -> None:
         self._bytes_read += size
+        self.range_bytes_read += size
         self._disk_bytes_read += rows * row_disk_bytes((size - value_bytes) // rows, value_bytes // rows)
 
     def remaining_bytes(self, disk_bytes: int) -> int:

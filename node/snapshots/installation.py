@@ -9,7 +9,8 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk,
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.engine import WriteBatch
 from ..storage.space import FILL_FACTOR
-from .chunks import InvalidChunk, batch_of, group_state_of, validate_chunk
+from ..storage.tables import TablePart
+from .chunks import InvalidChunk, batch_of, group_state_of, table_part_of, validate_chunk
 
 RATE_WINDOW_S = 10.0
 """The rate of a copy is an average over about this time."""
@@ -65,6 +66,12 @@ class Installation:
     replica_id: int
     is_repair_only: bool = False
     """Whether it runs in the slot that is reserved for repairs."""
+    table_engine: str = ""
+    """The name of the target's engine, if it accepts table files."""
+    table_part: TablePart | None = None
+    """From the last chunk."""
+    table_offset: int = 0
+    tables: int = 0
     state: GroupState | None = None
     """The newest that has arrived. It belongs to the rows only when the snapshot is complete."""
     view: int = 0
@@ -75,6 +82,7 @@ class Installation:
     is_complete: bool = False
     rows: int = 0
     bytes: int = 0
+    """A table counts with the size of its rows, like the estimates of what remains."""
     walked_bytes: int = 0
     """Without the chunks that only replace rows, which in a long copy can be many times the replica."""
     is_behind_walk: bool = False
@@ -104,6 +112,7 @@ class Installation:
             after_checksum=self.after_checksum,
             accepts_changes=True,
             is_repair_only=self.is_repair_only,
+            table_engine=self.table_engine,
         )
 
     def accept(self, chunk: SnapshotChunk) -> WriteBatch:
@@ -112,6 +121,9 @@ class Installation:
         if self.view and chunk.HasField("changes") is not self.is_live:
             raise InvalidChunk("the chunk is of another kind than those before it")
         batch = batch_of(chunk, self.group, self.after_key)
+        part = self.table_part = table_part_of(chunk, self.group, self.table_offset)
+        if part and not (self.table_engine and self.is_live):
+            raise InvalidChunk("the chunk has a table part where rows are expected")
         if chunk.state:
             self.state = group_state_of(chunk)
         assert self.state is not None, "a valid first chunk has the state"
@@ -121,6 +133,9 @@ class Installation:
             self.after_key = chunk.rows[-1].key
         self.rows += len(batch.changes)
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
+        if part:
+            size, last_key = part.row_bytes, part.last_key
+            self._count_part(part)
         self.bytes += size
         batch.is_dense = min(batch.changes, default=b"") > self.highest_key
         self.is_behind_walk = last_key <= self.highest_key
@@ -132,15 +147,19 @@ class Installation:
         self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
         return batch
 
+    def _count_part(self, part: TablePart) -> None:
+        self.rows += part.rows
+        self.tables += part.ends_table
+        self.table_offset = 0 if part.ends_table else part.offset + len(part.content)
+
     def extrapolated_bytes(self, engine_bytes: int, expected_ratio: float) -> int:
         """The space for the whole snapshot, judged by the growth of the engine: it may compress unusually badly."""
         observed_ratio = (engine_bytes - self.engine_bytes_before) / max(1.0, self.bytes * FILL_FACTOR)
         ratio = min(1.0, max(expected_ratio, observed_ratio))
         return int((self.walked_bytes + self.remaining_bytes) * FILL_FACTOR * ratio)
 
-    def count_rates(self, chunk: SnapshotChunk, remaining_before: int, now: float) -> None:
-        """Count the chunk that was accepted last."""
-        size = chunk.ByteSize()
+    def count_rates(self, chunk: SnapshotChunk, size: int, remaining_before: int, now: float) -> None:
+        """Count the chunk that was accepted last, which has added `size` to `bytes`."""
         self.received.add(now, size)
         shortened_bytes = min(size, max(0, remaining_before - self.remaining_bytes))
         self.gained.add(now, shortened_bytes if chunk.is_urgent else size)
@@ -165,6 +184,8 @@ class SnapshotNeed:
     estimated_bytes: int = 0
     """What an installation has needed when it ran out of room, and what its source had estimated."""
     retry_at: float = -inf
+    has_table_failed: bool = False
+    """Further installations then ask for rows."""
     is_met: bool = False
     """An installation has completed, and no snapshot was offered since."""
 

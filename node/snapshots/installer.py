@@ -8,6 +8,7 @@ replica starts without usable rows and is offered another snapshot. See docs/int
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress
+from functools import partial
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
 from ..datadir.disk_space import NoRoom, Reservation, Reserve
@@ -20,10 +21,12 @@ from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import INSTALLING
+from ..storage.tables import TableFailed
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
 from .progress import describe_copy
 from .source import COPY_KEEP_S
+from .table_receiver import SYNC_S_MAX, TableReceiver
 from .throttle import SnapshotThrottle
 from .transfer_log import TransferLog
 
@@ -101,6 +104,7 @@ class SnapshotInstaller:
         self._needs: dict[int, SnapshotNeed] = {}
         self._queue: dict[int, None] = {}
         self._reservations: dict[int, Reservation] = {}
+        self._receivers: dict[int, TableReceiver] = {}
         self._offer_received = asyncio.Event()
         self._offer_blocked = asyncio.Event()
         self._unsynced_bytes = 0
@@ -189,10 +193,11 @@ class SnapshotInstaller:
 
     async def _install(self, installation: Installation) -> None:
         group, need, started_at = installation.group, self._needs[installation.group], self._clock.now()
+        self._choose_tables(installation)
         await self._delete_partial_rows(installation)  # of an earlier process
         try:
             await self._receive_all(installation)
-        except (InstallAborted, InvalidChunk, SnapshotRefused, NoRoom) as reason:
+        except (InstallAborted, InvalidChunk, SnapshotRefused, NoRoom, TableFailed) as reason:
             self._note_abort(installation, reason)
         else:
             self.counts.completed += 1
@@ -202,10 +207,21 @@ class SnapshotInstaller:
         finally:
             if group in self._reservations:
                 self._reservations.pop(group).release()
+            if group in self._receivers:
+                self._receivers.pop(group).close()
         await self._release(installation)
         await self._delete_partial_rows(installation)
         if self._disk_reserve.is_short:
             need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
+
+    def _choose_tables(self, installation: Installation) -> None:
+        """Ask for table files if possible. On a full disk, there may be no room for the flush that they need."""
+        group, tables = installation.group, self._engine.tables
+        if tables is None or self._needs[group].has_table_failed or self._disk_reserve.is_short:
+            return
+        if self._replica_set.replicas[group].support.usual_sync_s <= SYNC_S_MAX:
+            installation.table_engine = self._engine.name
+            self._receivers[group] = TableReceiver(tables, partial(self._check_replica, installation))
 
     def _note_abort(self, installation: Installation, reason: Exception) -> None:
         group, need = installation.group, self._needs[installation.group]
@@ -215,6 +231,7 @@ class SnapshotInstaller:
         need.obstacle = Obstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))
         if group in self._reservations:
             need.last_failure = str(reason)
+        need.has_table_failed |= isinstance(reason, TableFailed)
         if is_busy:
             need.advance(self._clock.now())
         if isinstance(reason, NoRoom):
@@ -281,13 +298,14 @@ class SnapshotInstaller:
                 remaining_before = installation.remaining_bytes
                 batch = installation.accept(chunk)
                 worked_s, size = self._clock.now() - began, installation.bytes - bytes_before
-                self.counts.bytes_received += size
+                sent_bytes = chunk.ByteSize()
+                self.counts.bytes_received += sent_bytes
                 if not bytes_before:
                     await self._begin(installation)
                 worked_s += await self._write(installation, batch, size)
-                installation.count_rates(chunk, remaining_before, self._clock.now())
+                installation.count_rates(chunk, size, remaining_before, self._clock.now())
                 self._note_outrun(installation, chunk)
-                await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
+                await self._throttle.spend(sent_bytes, worked_s, is_urgent=chunk.is_urgent)
             self._finish(installation)
             # Everything has arrived. Read the end of the stream, or the source keeps a view for a resumption.
             if not installation.is_live:
@@ -354,9 +372,14 @@ class SnapshotInstaller:
         began = self._clock.now()
         installation.receiving_s += min(began - need.progress_at, CHUNK_S_MAX)
         self._engine.write(batch)
-        self._unsynced_bytes += size
+        worked_s = self._clock.now() - began
+        if installation.table_part:
+            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "a table file is still being stored")
+            await self._receivers[installation.group].store(installation.table_part)
+        else:
+            self._unsynced_bytes += size
         need.advance(self._clock.now())
-        return self._clock.now() - began
+        return worked_s
 
     async def _take_room(self, installation: Installation, size: int) -> None:
         """Raises NoRoom."""

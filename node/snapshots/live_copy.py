@@ -12,9 +12,11 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ..statemachine.contract import load_state
 from ..storage.engine import KeyRange, Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, state_key
+from ..storage.row_checks import verify_rows
 from . import chunks
 from .changed_keys import ChangedKeys
 from .chunks import SnapshotRows, checksum_of, key_of, snapshot_ranges, value_of
+from .table_walk import TableWalk
 
 KEPT_CHUNKS_MIN = 4
 KEPT_BYTES_MIN = 4 * 1024 * 1024
@@ -28,7 +30,8 @@ CHANGED_ROW_COST = 2
 class LiveCopy:
     """One copy of a group. It must get each write of the engine that `reader` reads."""
 
-    def __init__(self, *, copy_id: int, group: int, reader: Reader) -> None:
+    def __init__(self, *, copy_id: int, group: int, reader: Reader, tables: TableWalk | None = None) -> None:
+        self._tables = tables
         self._id = copy_id
         self._group = group
         self._reader = reader
@@ -45,29 +48,45 @@ class LiveCopy:
         self._checksum = 0
         self._has_begun = False
 
+    @property
+    def changed_key_bytes(self) -> int:
+        return self.changed.packed_bytes + (self._tables.held.packed_bytes if self._tables else 0)
+
     def note(self, batch: WriteBatch) -> float:
         """Note a write of the engine. Returns by how many chunks it lengthens the copy, at most."""
         position, rows_max, bytes_max = self.walk.position, chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
         for deleted_start, deleted_end in batch.range_deletes:
             within = [(max(start, deleted_start), min(end, deleted_end)) for start, end in self._ranges.items()]
             self._deleted_ranges += [(start, end) for start, end in within if start < end]
+            if self._tables:
+                self._tables.note_deleted_range(deleted_start, deleted_end)
         behind = ahead = 0.0
         for key, value in batch.changes.items():
             if key[:PREFIX_BYTES] not in self._ranges:
                 continue
             share = min(1.0, (len(key) + len(value or b"")) / bytes_max)
+            changed_share = max(share, CHANGED_ROW_COST / rows_max)
             if key < position:
-                behind += self.changed.add(key, max(share, CHANGED_ROW_COST / rows_max))
-            elif value is not None:
+                behind += self.changed.add(key, changed_share)
+                continue
+            if self._tables:
+                self._tables.note_key(key, changed_share)
+            if value is not None:
                 ahead += max(share, 1 / rows_max)
         self._chunks_ahead += ahead
         return behind + ahead
+
+    def prepare(self) -> bool:
+        """Whether `next_chunk` can be called, in the same callback. If not, a table is being written: ask again."""
+        if self._tables is None or self._lost or self.changed.is_due:
+            return True
+        return self._tables.prepare(self.walk)
 
     def next_chunk(self) -> SnapshotChunk:
         """Raises Damaged, after which the copy can't go on."""
         chunk = self._lost.popleft() if self._lost else self._cut()
         chunk.checksum = checksum_of(chunk, self._checksum)
-        size = len(chunk.changes)
+        size = len(chunk.changes) + len(chunk.table_part)
         self._sent.append((self._checksum, chunk, size))
         self._sent_bytes += size
         self._checksum = chunk.checksum
@@ -81,25 +100,33 @@ class LiveCopy:
         while self._checksum != request.after_checksum and self._sent:
             self._checksum, chunk, size = self._sent.pop()
             self._sent_bytes -= size
-            if chunk.changes:  # without the state of a last chunk: the log after it may be gone by now
-                self._lost.appendleft(SnapshotChunk(view=self._id, changes=chunk.changes, is_urgent=chunk.is_urgent))
+            if size:  # without the state of a last chunk: the log after it may be gone by now
+                again = SnapshotChunk(
+                    view=self._id, changes=chunk.changes, table_part=chunk.table_part, is_urgent=chunk.is_urgent
+                )
+                self._lost.appendleft(again)
         return self._checksum == request.after_checksum
 
     def close(self) -> None:
         """Free the memory, even if a stream that hangs still refers to the copy."""
         self._sent.clear()
         self._lost.clear()
+        if self._tables:
+            self._tables.close()
+            self._tables = None
         self.changed = ChangedKeys()
 
     def _cut(self) -> SnapshotChunk:
         """Changed rows go first, so that their keys do not pile up."""
+        are_changes_due = self.changed.is_due
+        part = self._tables.take(self.walk, self.changed) if self._tables and not are_changes_due else None
         changes = RowChanges()
         changes.deleted_starts.extend(start for start, _ in self._deleted_ranges)
         changes.deleted_ends.extend(end for _, end in self._deleted_ranges)
         self._deleted_ranges = []
-        rows = [] if self.changed.is_due else self.walk.next_rows()
-        is_urgent = not rows or self._chunks_ahead >= 1
-        if rows:
+        rows = [] if part or are_changes_due else self.walk.next_rows()
+        is_urgent = not (rows or part) or self._chunks_ahead >= 1
+        if rows or part:
             changes.keys.extend(map(key_of, rows))
             changes.values.extend(map(value_of, rows))
             if is_urgent:
@@ -108,6 +135,8 @@ class LiveCopy:
             self._read_changed(changes)
             self.changed.count_chunk()
         chunk = SnapshotChunk(view=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
+        if part:
+            chunk.table_part = part.encode()
         chunk.is_last = self.walk.is_at_end and not self.changed
         if chunk.is_last or not self._has_begun:
             load_state(self._reader, self._group)  # verifies it
@@ -118,14 +147,17 @@ class LiveCopy:
     def _read_changed(self, changes: RowChanges) -> None:
         """One by one, because any of the rows may be large."""
         rows_left, bytes_left = chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
+        position = self.walk.position
         while self.changed and rows_left > 0 and bytes_left > 0:
             key = self.changed.take()
-            value = self._reader.get(key)
             rows_left -= CHANGED_ROW_COST
+            if key >= position:
+                continue  # it was held for a table that has ended before it
+            value = self._reader.get(key)
             bytes_left -= len(key) + len(value or b"")
             if value is None:
                 changes.deleted_keys.append(key)
             else:
-                chunks.verify_rows(key[0], [value])
+                verify_rows(key[0], [value])
                 changes.keys.append(key)
                 changes.values.append(value)

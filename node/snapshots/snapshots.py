@@ -27,6 +27,7 @@ class Snapshots:
             rng=context.rng,
             throttle=sending,
             changed_bytes_max=context.settings.memory.changed_key_bytes,
+            warn=context.warn,
         )
         self.installer = SnapshotInstaller(
             engine=engine,

@@ -11,13 +11,16 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRe
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
+from ..runtime.events import EventLog
 from ..statemachine.contract import StateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import ViewClosed, WriteBatch
+from . import table_walk
 from .brake import Brake
 from .live_copy import LiveCopy
 from .precedence import Precedence
 from .race import Race
+from .table_walk import TableWalk
 from .throttle import SnapshotThrottle
 from .view_copy import ViewCopy
 
@@ -31,6 +34,9 @@ VIEW_KEEP_S = 10.0
 """The same for the copy of a view, which keeps all data that was deleted or replaced since."""
 
 CHECK_INTERVAL_S = 1.0
+
+PART_POLL_S = 0.08
+"""The child process can write several parts of a table ahead, so it does not wait for this."""
 
 
 @dataclass(eq=False)
@@ -66,6 +72,7 @@ class SnapshotSource:
         rng: random.Random,
         throttle: SnapshotThrottle,
         changed_bytes_max: int,
+        warn: EventLog,
     ) -> None:
         """`changed_bytes_max` is the memory for the changed keys of all copies."""
         self._replica_set = replication.replica_set
@@ -73,6 +80,7 @@ class SnapshotSource:
         self._precedence = Precedence(replication)
         self._clock = clock
         self._rng = rng
+        self._warn = warn
         self._throttle = throttle
         self._changed_bytes_max = changed_bytes_max
         self._copies: dict[int, ServedCopy] = {}
@@ -118,6 +126,9 @@ class SnapshotSource:
             while not is_last:
                 if served.stream is not stream:
                     raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream has taken over the transfer")
+                if isinstance(served.copy, LiveCopy) and not served.copy.prepare():
+                    await self._clock.sleep(PART_POLL_S)
+                    continue
                 began = self._clock.now()
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
@@ -183,7 +194,7 @@ class SnapshotSource:
                 chunks = served.copy.note(batch)
                 served.brake.count_written(chunks)
                 served.race.count_written(chunks)
-                held_bytes[served] = served.copy.changed.packed_bytes
+                held_bytes[served] = served.copy.changed_key_bytes
         if sum(held_bytes.values()) > self._changed_bytes_max:
             largest = max(held_bytes, key=held_bytes.__getitem__)
             self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
@@ -202,7 +213,7 @@ class SnapshotSource:
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
         copy: LiveCopy | ViewCopy
         if request.accepts_changes:
-            copy = LiveCopy(copy_id=copy_id, group=group, reader=engine)
+            copy = LiveCopy(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
         else:
             copy = ViewCopy(copy_id=copy_id, group=group, view=engine.snapshot())
         self._write_loop.observe_batch = self._note
@@ -212,6 +223,19 @@ class SnapshotSource:
         )
         self._copies[copy_id] = served
         return served
+
+    def _table_walk(self, request: SnapshotRequest) -> TableWalk | None:
+        """None if the whole snapshot is sent as rows."""
+        group, engine = request.group, self._replica_set.engine
+        if engine.tables is None or request.table_engine != engine.name:
+            return None
+        if self._replica_set.disk_bytes(group) < table_walk.REPLICA_BYTES_MIN:
+            return None
+
+        def report_failure(reason: str) -> None:
+            self._warn("snapshot_table_failed", group=group, reason=reason)
+
+        return TableWalk(tables=engine.tables, now=self._clock.now, report_failure=report_failure)
 
     def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
         """Raises SnapshotRefused if a new copy must wait. A repair never waits for outrun moves, which may not end."""

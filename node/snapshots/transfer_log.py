@@ -23,7 +23,7 @@ class TransferLog:
 
     def completed(self, transfer: Installation, duration_s: float) -> None:
         names = {"source_name": self._name_of(transfer.source), "target_name": self._target}
-        figures = {"source": transfer.source, "rows": transfer.rows, "bytes": transfer.bytes}
+        figures = {"source": transfer.source, "rows": transfer.rows, "bytes": transfer.bytes, "tables": transfer.tables}
         self._log("snapshot_completed", group=transfer.group, **names, **figures, duration_s=round(duration_s, 3))
 
     def aborted(self, transfer: Installation, reason: str) -> None:

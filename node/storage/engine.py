@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Protocol, TypeAlias
 
 from ..runtime.fatal import FatalError
+from .tables import Tables
 
 Row: TypeAlias = tuple[bytes, bytes]
 
@@ -140,6 +141,9 @@ class Engine(Reader, Protocol):
 
     is_one_tree: bool
     """Whether writing a key, or seeking it, reads the pages that a lookup of it reads, also if it has no row."""
+
+    tables: Tables | None
+    """None if rows can be copied to and from this engine only one by one."""
 
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         """Those of the keys for which `get` may have to wait for the disk. Reads nothing."""

@@ -16,6 +16,7 @@ from typing import TypeAlias
 from .engine import EngineFailed, EngineStats, FurtherKeys, KeyRange, Row, ViewClosed, WriteBatch, rows_within
 from .failure import StickyFailure
 from .keyspace import Kind
+from .tables import Tables
 from .warming_threads import THREADS
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
@@ -149,6 +150,7 @@ class MemoryEngine:
     reuses_space_at_once = True
     deletes_ranges_at_once = False
     is_one_tree = True
+    tables: Tables | None = None
 
     def __init__(self, *, before_sync: Callable[[], Awaitable[None]] | None = None, rows: Rows | None = None) -> None:
         self.fail_next_read: EngineFailed | None = None

@@ -49,6 +49,7 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
         block_cache_bytes=memory.block_cache_bytes,
         block_cache_bytes_max=memory.block_cache_bytes_max,
         write_buffer_bytes=cache_bytes,
+        exports_max=memory.table_exports,
         open_files_max=max(OPEN_TABLES_MIN, min(memory.open_tables, descriptors // DESCRIPTORS_PER_TABLE)),
     )
     return RocksdbEngine(path, config)

@@ -95,6 +95,7 @@ class SequencedEngine:
         self.reuses_space_at_once = engine.reuses_space_at_once
         self.deletes_ranges_at_once = engine.deletes_ranges_at_once
         self.is_one_tree = engine.is_one_tree
+        self.tables = engine.tables
         self.uncached = engine.uncached
         self.warm = engine.warm
         self.allow_format = engine.allow_format

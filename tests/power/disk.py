@@ -202,9 +202,9 @@ class Disk:
                 folder.change(self._at, {name: None})
             case Kind.RENAME | Kind.LINK:
                 target, new = self._locate(Entry(entry.kind, -1, 0, second.encode()).path)
-                assert target is folder, f"renaming to another folder is not supported: {first}, {second}"
+                assert target is folder or entry.kind is Kind.LINK, f"{first} is renamed to another folder: {second}"
                 changes: dict[str, Node | None] = {new: folder.names[name]}
-                folder.change(self._at, changes | ({name: None} if entry.kind is Kind.RENAME else {}))
+                target.change(self._at, changes | ({name: None} if entry.kind is Kind.RENAME else {}))
 
     def _locate(self, path: Path) -> tuple[Folder, str]:
         """The parent folder and the name of a path. For the root, the root itself and an empty name."""

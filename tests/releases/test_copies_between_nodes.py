@@ -112,3 +112,19 @@ async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
     async with relay_to(int(source.grpc.rpartition(":")[2])) as relay:
         source.arguments += ["--advertise-grpc", f"127.0.0.1:{relay.port}"]
         await asyncio.to_thread(run)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("releases", [(FORMAT_5, None), (None, FORMAT_5)], ids=["from", "to"])
+def test_a_release_without_table_files_gets_and_sends_rows(tmp_path, releases):
+    """The replica is large enough for tables, and both nodes run RocksDB."""
+    source, target = source_and_target(tmp_path)
+    for node in (source, target):
+        node.arguments += ["--engine", "rocksdb"]
+    found_with(FORMAT_5, source)
+    source.release, target.release = releases
+    with running_nodes([source]), ExitStack() as stack:
+        with writing(source, large_records=34) as records:
+            stack.enter_context(running_nodes([target]))
+            wait_for_copy(target)
+        check_copy(source, target, records)

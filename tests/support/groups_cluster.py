@@ -192,6 +192,7 @@ class GroupsCluster:
         source = SnapshotSource(
             replication=replication,
             changed_bytes_max=1024 * 1024,
+            warn=log,
             clock=self.clock,
             rng=Random(node_id),
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),

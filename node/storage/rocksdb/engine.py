@@ -15,7 +15,7 @@ import asyncio
 import errno
 import shutil
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from math import inf
@@ -31,6 +31,7 @@ from ..engine import EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row,
 from ..failure import StickyFailure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
+from ..tables import Tables
 from ..warming_threads import WarmingThreads
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .gaps import Gaps
@@ -38,11 +39,14 @@ from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
 from .reclaiming import Reclaimer
 from .room import CompactionRoom, number_of
+from .tables import RocksdbTables, try_ingest
 from .views import RocksdbView, scan_forward
 
 LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
 GARBAGE_FILE = "garbage-estimate"
+TRANSFERS = "transfers"
+FLUSH_POLL_S = 0.02
 
 
 class RocksdbEngine:
@@ -83,6 +87,15 @@ class RocksdbEngine:
                 sync_folder(path)
                 self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
                 self._check_room()
+                tables = RocksdbTables(
+                    database=self._database,
+                    folder=path / TRANSFERS,
+                    config=self._config,
+                    guard=self._guard,
+                    ingest=self._ingest,
+                )
+            opened.callback(tables.close)
+            self.tables: Tables | None = tables
             self._reclaimer = Reclaimer(
                 database=self._database,
                 config=self._config,
@@ -153,7 +166,7 @@ class RocksdbEngine:
 
     def stats(self) -> EngineStats:
         disk_bytes = 0
-        for file in (self._folder / FILES).glob("*"):
+        for file in (*(self._folder / FILES).glob("*"), *(self._folder / TRANSFERS).glob("*")):
             with suppress(FileNotFoundError):  # a compaction has just deleted it
                 disk_bytes += file.stat().st_size
         return EngineStats(disk_bytes, self._syncs.written, self._syncs.synced)
@@ -193,6 +206,28 @@ class RocksdbEngine:
             if self._failure.first is None:
                 self._syncs.sync_now()
         self._failure.record(EngineFailed(f"the storage engine in {self._folder} is closed"))
+
+    async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
+        """See `TableImport.ingest`. A table bypasses the WAL, so the batches before it are synced first."""
+        await self.sync()
+        while True:
+            check()
+            with self._write_lock, self._guard:
+                if try_ingest(self._database, path):
+                    self._gaps.by_prefix.pop(prefix, None)
+                    self._reclaimer.written_bytes += self._config.table_bytes  # the engine is not idle
+                    return
+                if not number_of(self._database, "num-immutable-mem-table"):
+                    self._rotate_log()  # the memtable has the tombstones of the rows that the table replaces
+            await self._wait_for_flushes()
+
+    async def _wait_for_flushes(self) -> None:
+        while True:
+            await asyncio.sleep(FLUSH_POLL_S)
+            with self._write_lock, self._guard:
+                self._database.write(NativeBatch(raw_mode=True))  # raises the error of a failed flush
+                if not number_of(self._database, "num-immutable-mem-table"):
+                    return
 
     def _stop_background_work(self) -> None:
         """Abort the compactions, which can take minutes, and wait for the thread that may have asked for one."""

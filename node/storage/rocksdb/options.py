@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import rocksdict
-from rocksdict import Cache, DBRecoveryMode, Options, Rdict
+from rocksdict import AccessType, Cache, DBRecoveryMode, Options, Rdict
 
 MIB = 1024 * 1024
 
@@ -40,6 +40,8 @@ class RocksdbConfig:
     idle_s: the space of deleted rows is returned after this long with next to no writes.
 
     garbage_bytes_min: less space than this is not worth a compaction.
+
+    exports_max: child processes that write tables for snapshots. Further snapshots send rows meanwhile.
     """
 
     block_cache_bytes: int = 8 * MIB
@@ -55,6 +57,7 @@ class RocksdbConfig:
     table_bytes: int = 32 * MIB
     idle_s: float = 30.0
     garbage_bytes_min: int = MIB
+    exports_max: int = 2
 
     @property
     def compaction_bytes(self) -> int:
@@ -77,6 +80,27 @@ def open_database(folder: Path, config: RocksdbConfig, cache: Cache, *, is_suspe
     options.set_max_total_wal_size(max(MIB // 4, min(config.write_buffer_bytes, device_bytes // 200)))
     # Without `column_families`, rocksdict takes the rows' options from the last OPTIONS file, and loses the filters.
     return Rdict(str(folder), options, column_families={"default": options})
+
+
+def open_read_only(folder: Path) -> Rdict:
+    """Open the database of another process for one sequential read. Raises the errors of rocksdict."""
+    options = _options_of(RocksdbConfig(open_files_max=64), Cache(2 * MIB))
+    options.create_if_missing(False)
+    options.set_skip_stats_update_on_db_open(True)
+    options.set_max_file_opening_threads(1)
+    options.set_advise_random_on_open(False)
+    # The last record may be half written. Damage before it must be an error, instead of ending the WAL silently.
+    options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
+    access = AccessType.read_only(error_if_log_file_exist=False)
+    return Rdict(str(folder), options, column_families={"default": options}, access_type=access)
+
+
+def table_options(buffer_bytes: int) -> Options:
+    """For writing a table like the engine's own, which need not reach the disk."""
+    options = _options_of(RocksdbConfig(), Cache(MIB))
+    options.set_writable_file_max_buffer_size(buffer_bytes)
+    options.set_bytes_per_sync(0)
+    return options
 
 
 def _options_of(config: RocksdbConfig, cache: Cache) -> Options:

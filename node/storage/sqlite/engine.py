@@ -19,6 +19,7 @@ from ..engine import EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
+from ..tables import Tables
 from ..warming_threads import WarmingThreads
 from .file import SqliteFile, SqliteView
 from .maintenance import Maintenance
@@ -39,6 +40,7 @@ class SqliteEngine:
     reuses_space_at_once = True
     deletes_ranges_at_once = False
     is_one_tree = True
+    tables: Tables | None = None
 
     def __init__(self, path: Path, config: SqliteConfig | None = None) -> None:
         self._folder = path

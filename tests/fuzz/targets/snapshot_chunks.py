@@ -8,6 +8,7 @@ from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of
 from ringhold.node.snapshots.installation import Installation
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.keyspace import belongs_to_group, row_key
+from ringhold.node.storage.tables import TablePart
 
 GROUP = 1
 
@@ -25,6 +26,11 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
         for keys in (changes.keys, changes.deleted_keys, changes.deleted_starts, changes.deleted_ends):
             keys[:] = [row_key(GROUP, key) if choices.byte() % 8 else key for key in keys]
         chunk.changes = changes.SerializeToString()
+    if chunk.table_part and choices.byte() % 4:
+        offset = installation.table_offset if choices.byte() % 4 else choices.byte()
+        counts = [choices.byte() for _ in range(3)]
+        ends = [choices.byte() % 2 for _ in range(2)]
+        chunk.table_part = TablePart(offset, *counts, *ends, row_key(GROUP, b""), chunk.table_part).encode()
     if choices.byte() % 4:
         payload = choices.octets() if choices.byte() % 2 else choices.message(GroupState).SerializeToString()
         chunk.state = (
@@ -38,7 +44,7 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
 def check(data: bytes) -> None:
     """A chunk is accepted, or refused with InvalidChunk. The next request can then be sent."""
     choices = Choices(data)
-    installation = Installation(GROUP, "n1", 0)
+    installation = Installation(GROUP, "n1", 0, table_engine="rocksdb")
     try:
         while choices.has_more:
             batch = installation.accept(chunk_after(installation, choices))

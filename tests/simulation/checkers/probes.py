@@ -94,6 +94,7 @@ RARE_PATHS = (
     "lost chunks sent again",
     "writers waited for a copy",
     "copy of a view sent",
+    "part of a table sent",
     "copy ended by a follower",
     "slow copy ended under writes",
     "tombstone reported",

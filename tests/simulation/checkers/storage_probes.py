@@ -80,6 +80,8 @@ def count_kinds_of_copies(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
         def next_chunk(self: SnapshotSource, served: ServedCopy) -> Any:
             chunk = original(self, served)
+            if chunk.table_part:
+                note("part of a table sent")
             if served.brake.has_priority:
                 note("writers waited for a copy")
             if chunk.is_last and not isinstance(served.copy, LiveCopy):

@@ -28,7 +28,7 @@ from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.runtime import slices
-from ringhold.node.snapshots import brake, changed_keys, installer, live_copy
+from ringhold.node.snapshots import brake, changed_keys, installer, live_copy, table_walk
 from ringhold.node.statemachine import journals, parts, rehearsal
 
 from ..world import machines, seams
@@ -277,6 +277,14 @@ LIMITS: Mapping[str, Limit] = {
             *constants("UNSYNCED_BYTES_MAX", 2_000, installer),
         ],
     ),
+    "tables": Limit(
+        0.5,
+        [
+            *constants("HAS_TABLES", True, machines),
+            *constants("REPLICA_BYTES_MIN", 0, table_walk),
+            *constants("RANGE_BYTES_MIN", 1, table_walk),
+        ],
+    ),
     "slow_steps": Limit(0.2, [(seams.SLICE_INIT, with_slow_steps)]),
     "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
@@ -293,6 +301,7 @@ LIMITS: Mapping[str, Limit] = {
 * `views`: the engine closes a view after a few writes, as SQLite does when its WAL has grown.
 * `caches`: reading an uncached key takes virtual time, so nodes prefetch rows.
 * `copies`: a snapshot's source keeps few chunks for resuming, and lets writers get only slightly ahead.
+* `tables`: even small snapshots are sent as table files, some of which fail.
 * `rests`: a link between nodes that share no group goes idle after a fraction of a second without a frame.
 """
 

@@ -10,6 +10,7 @@ from typing import Literal
 
 from support.crash_loss import CrashLoss
 from support.events import ignore_readiness
+from support.memory_tables import MemoryTables
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.config import local
@@ -66,6 +67,9 @@ SNAPSHOT_BYTES_PER_S_MAX = 8 * 1024
 
 VIEW_BYTES_MAX = inf
 """After so many written bytes the engine closes a view. Some seeds shrink it."""
+
+HAS_TABLES = False
+"""Whether snapshots can be sent as table files, as between RocksDB engines."""
 
 CACHED_KEYS: int | None = None
 COLD_READ_S = 0.000_4
@@ -318,6 +322,8 @@ class Machine:
         settings = self._settings()
         is_earlier_release = settings.feature_level_max < 4
         self.engine.view_bytes_max = inf if is_earlier_release else VIEW_BYTES_MAX  # its copies might never end
+        if HAS_TABLES:
+            self.engine.tables = MemoryTables(self.engine, rng) if settings.feature_level_max >= 5 else None
 
         def transport(
             cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog

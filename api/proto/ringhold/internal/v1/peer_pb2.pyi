@@ -212,7 +212,7 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release", "is_repair_only")
+    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
@@ -221,6 +221,7 @@ class SnapshotRequest(_message.Message):
     ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
     IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
     IS_REPAIR_ONLY_FIELD_NUMBER: _ClassVar[int]
+    TABLE_ENGINE_FIELD_NUMBER: _ClassVar[int]
     group: int
     replica_id: int
     view: int
@@ -229,10 +230,11 @@ class SnapshotRequest(_message.Message):
     accepts_changes: bool
     is_release: bool
     is_repair_only: bool
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ...) -> None: ...
+    table_engine: str
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "file_share")
+    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
     VIEW_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -243,6 +245,7 @@ class SnapshotChunk(_message.Message):
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
     IS_OUTRUN_FIELD_NUMBER: _ClassVar[int]
+    TABLE_PART_FIELD_NUMBER: _ClassVar[int]
     FILE_SHARE_FIELD_NUMBER: _ClassVar[int]
     view: int
     state: bytes
@@ -254,8 +257,9 @@ class SnapshotChunk(_message.Message):
     disk_bytes: int
     remaining_bytes: int
     is_outrun: bool
+    table_part: bytes
     file_share: FileShare
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., table_part: _Optional[bytes] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
 
 class FileShare(_message.Message):
     __slots__ = ("engine", "bytes")

@@ -1,0 +1,37 @@
+"""Assembles the table files of one snapshot from their parts, and adds each to the engine."""
+
+from collections.abc import Callable
+
+from ..storage.keyspace import PREFIX_BYTES
+from ..storage.tables import TableImport, TablePart, Tables
+
+SYNC_S_MAX = 0.02
+"""A target with slower syncs asks for rows. Ingesting a table blocks the event loop for about three syncs."""
+
+
+class TableReceiver:
+    """`check` raises if the snapshot may no longer write. The parts must have been validated."""
+
+    def __init__(self, tables: Tables, check: Callable[[], None]) -> None:
+        self._tables = tables
+        self._check = check
+        self._table: TableImport | None = None
+
+    async def store(self, part: TablePart) -> None:
+        """Raises TableFailed, EngineFailed, and what `check` raises."""
+        if part.offset == 0:
+            self.close()  # the source may have abandoned a table
+            if not part.content:
+                return
+            self._table = self._tables.begin_import(part.last_key[:PREFIX_BYTES])
+        assert self._table is not None
+        await self._table.append(part.content)
+        if part.ends_table:
+            await self._table.ingest(self._check)
+            self.close()
+
+    def close(self) -> None:
+        """Discard an incomplete table."""
+        if self._table is not None:
+            self._table.close()
+            self._table = None

@@ -1,0 +1,100 @@
+"""Advances the walk of a live copy by whole table files, where a range is long enough to be worth a child process.
+
+The walk stands still until the last part of a table is cut. So a table can be abandoned at any time, and rows continue
+from the same key. See docs/internals/consensus.md.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from ..storage.engine import KeyRange
+from ..storage.tables import TableExport, TableFailed, TablePart, Tables
+from .changed_keys import ChangedKeys
+from .chunks import SnapshotRows
+
+REPLICA_BYTES_MIN = 16 * 1024 * 1024
+"""For a smaller replica, starting the child processes costs about as much CPU time as sending its rows."""
+
+RANGE_BYTES_MIN = 512 * 1024
+"""Each kind of row begins with this much in rows. Most kinds end before that."""
+
+PART_WAIT_S_MAX = 5.0
+"""A table is abandoned if its next part takes longer. The target gives up a stream that is silent for twice as long."""
+
+FIRST_PAUSE_CHUNKS = 8
+"""Chunks of rows after an abandoned table. The number doubles until a table succeeds, so that a lasting failure costs
+little, and so that the rows soon reach any damage that has stopped the table."""
+
+
+class TableWalk:
+    """`report_failure` gets the reason why rows are sent instead of a table."""
+
+    def __init__(self, *, tables: Tables, now: Callable[[], float], report_failure: Callable[[str], None]) -> None:
+        self._tables = tables
+        self._now = now
+        self._report_failure = report_failure
+        self._export: TableExport | None = None
+        self._range: KeyRange = (b"", b"")
+        self._part: TablePart | None = None
+        self._give_up_at = inf
+        self._chunks_to_skip = 0
+        self._pause_chunks = FIRST_PAUSE_CHUNKS
+        self.held = ChangedKeys()
+        """Keys that have changed since the table was begun. It may have their old rows, so they are sent after it."""
+
+    def note_key(self, key: bytes, chunks: float) -> None:
+        """Note a write ahead of the walk. Where the table will end is not known yet."""
+        if key < self._range[1]:
+            self.held.add(key, chunks)
+
+    def note_deleted_range(self, start: bytes, end: bytes) -> None:
+        """The table might bring the deleted rows back."""
+        if max(start, self._range[0]) < min(end, self._range[1]):
+            self._abandon()
+
+    def prepare(self, walk: SnapshotRows) -> bool:
+        """Begin a table if one is due. Returns whether `take` can be called."""
+        if self._export is None and not self._chunks_to_skip and walk.range_bytes_read >= RANGE_BYTES_MIN:
+            self._export = self._tables.begin_export(*walk.rest_of_range)
+        if self._export is None or self._part is not None:
+            return True
+        self._range = walk.rest_of_range
+        self._give_up_at = min(self._give_up_at, self._now() + PART_WAIT_S_MAX)
+        try:
+            self._part = self._export.take()
+            if self._part is None and self._now() >= self._give_up_at:
+                raise TableFailed(f"the child process was silent for {PART_WAIT_S_MAX:g} s")
+        except TableFailed as error:
+            self._report_failure(str(error))
+            self._abandon()
+            return True
+        return self._part is not None
+
+    def take(self, walk: SnapshotRows, changed: ChangedKeys) -> TablePart | None:
+        """The next part, or None if rows are next. A last part advances `walk`, and adds the held keys to `changed`."""
+        if self._export is None:
+            self._chunks_to_skip = max(0, self._chunks_to_skip - 1)
+            return None
+        part, self._part = self._part, None
+        assert part is not None, "`prepare` has returned True"
+        self._give_up_at = inf
+        walk.pass_part(part)
+        if part.ends_table:
+            self.held.move_to(changed)
+            self._pause_chunks = FIRST_PAUSE_CHUNKS
+            self.close()
+        return part
+
+    def close(self) -> None:
+        """End the current table, if there is one."""
+        if self._export is not None:
+            self._export.close()
+        self._export = self._part = None
+        self._range = (b"", b"")
+        self._give_up_at = inf
+        self.held = ChangedKeys()
+
+    def _abandon(self) -> None:
+        self.close()
+        self._chunks_to_skip = self._pause_chunks
+        self._pause_chunks *= 2

@@ -1,0 +1,139 @@
+"""The table files that the RocksDB engine sends and receives. See docs/internals/storage.md, "Table files"."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+from rocksdict import IngestExternalFileOptions, Rdict
+
+from ....api._internal.host.system import sync_content
+from ..tables import TableFailed
+from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
+from .options import MIB, RocksdbConfig
+from .table_export import ChildExport
+from .table_writer import TableOrder
+
+BUFFER_BYTES = 2 * MIB
+"""Received bytes are written and synced in pieces of this size. A sync of the WAL may have to wait for one."""
+
+Check = Callable[[], None]
+
+
+class ReceivedFile:
+    """A TableImport. All its file operations run in one `thread`, and therefore in order, even if one is cancelled."""
+
+    def __init__(self, *, path: Path, thread: Executor, ingest: Callable[[Path, Check], Awaitable[None]]) -> None:
+        self._path = path
+        self._thread = thread
+        self._ingest = ingest
+        self._buffer: list[bytes] = []
+        self._buffered_bytes = 0
+
+    async def append(self, content: bytes) -> None:
+        self._buffer.append(content)
+        self._buffered_bytes += len(content)
+        if self._buffered_bytes >= BUFFER_BYTES:
+            await self._flush()
+
+    async def ingest(self, check: Check) -> None:
+        await self._flush()
+        await self._ingest(self._path, check)
+
+    def close(self) -> None:
+        with suppress(RuntimeError):  # the engine is closed, and its next opening deletes the file
+            self._thread.submit(self._path.unlink, missing_ok=True)
+
+    async def _flush(self) -> None:
+        contents, self._buffer = self._buffer, []
+        self._buffered_bytes = 0
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._thread, self._write, contents)
+        except OSError as error:
+            raise TableFailed(f"a table file can't be stored: {error}") from error
+
+    def _write(self, contents: list[bytes]) -> None:
+        self._path.parent.mkdir(exist_ok=True)
+        try:
+            with self._path.open("ab") as file:
+                file.writelines(contents)
+                file.flush()
+                sync_content(file.fileno())  # RocksDB would do it with the GIL held
+        except OSError:
+            self._path.unlink(missing_ok=True)  # at once, because a write to the WAL would stop the node on a full disk
+            raise
+
+
+class RocksdbTables:
+    """The Tables of an engine. It deletes what an earlier process has left in `folder`. Raises OSError."""
+
+    def __init__(
+        self,
+        *,
+        database: Rdict,
+        folder: Path,
+        config: RocksdbConfig,
+        guard: EngineCallGuard,
+        ingest: Callable[[bytes, Path, Check], Awaitable[None]],
+    ) -> None:
+        self._database = database
+        self._folder = folder
+        self._config = config
+        self._guard = guard
+        self._ingest = ingest
+        self._exports: list[ChildExport] = []
+        self._numbers = count()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="engine-import")
+        for file in folder.glob("*"):
+            file.unlink(missing_ok=True)
+
+    def begin_export(self, start: bytes, end: bytes) -> ChildExport | None:
+        self._exports = [export for export in self._exports if export.thread.is_alive()]
+        if len(self._exports) >= self._config.exports_max:
+            return None
+        with self._guard:
+            order = TableOrder(
+                database=self._database.path(),
+                scratch=str(self._folder),
+                start=start.hex(),
+                end=end.hex(),
+                sequence=self._database.latest_sequence_number(),
+                table_bytes=self._config.table_bytes,
+            )
+        self._exports.append(ChildExport(order))
+        return self._exports[-1]
+
+    def begin_import(self, prefix: bytes) -> ReceivedFile:
+        path = self._folder / f"{next(self._numbers)}.received"
+        return ReceivedFile(path=path, thread=self._thread, ingest=partial(self._ingest, prefix))
+
+    def close(self) -> None:
+        for export in self._exports:
+            export.close()
+            export.thread.join()
+        self._thread.shutdown()
+
+
+def try_ingest(database: Rdict, path: Path) -> bool:
+    """Move a table into the database, unless a memtable has keys in its range. Raises TableFailed and I/O errors.
+
+    RocksDB must not flush that memtable itself: it would hold the GIL, and start a WAL file after an unsynced one.
+    """
+    options = IngestExternalFileOptions()
+    options.set_move_files(True)
+    options.set_allow_blocking_flush(False)
+    with ErrorTranslator(_ingestion_error), ExpectedStatus("Invalid argument: External file requires flush"):
+        database.ingest_external_file([str(path)], options)
+        return True
+    return False
+
+
+def _ingestion_error(error: Exception) -> Exception:
+    """After an I/O error the state of the manifest is unknown, unless the file system has merely refused a link."""
+    message = str(error)
+    if message.startswith("IO error") and "while link file" not in message:
+        return Exception(message)
+    return TableFailed(f"the engine refuses a table file: {message}")

@@ -1,0 +1,76 @@
+"""Tables for a MemoryEngine, so that simulations cover snapshots by files. They are tiny, late, and sometimes fail."""
+
+from collections.abc import Callable, Iterator
+from random import Random
+
+from msgspec import msgpack
+
+from ringhold.node.snapshots import chunks
+from ringhold.node.storage.checksums import Damaged
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.storage.tables import TableFailed, TablePart
+
+
+class MemoryExport:
+    def __init__(self, parts: Iterator[TablePart | None]) -> None:
+        self._parts = parts
+
+    def take(self) -> TablePart | None:
+        return next(self._parts)
+
+    def close(self) -> None:
+        self._parts = iter(())
+
+
+class MemoryImport:
+    def __init__(self, engine: MemoryEngine) -> None:
+        self._engine = engine
+        self._content = b""
+
+    async def append(self, content: bytes) -> None:
+        self._content += content
+
+    async def ingest(self, check: Callable[[], None]) -> None:
+        await self._engine.sync()
+        check()
+        self._engine.write(WriteBatch(msgpack.decode(self._content)))
+
+    def close(self) -> None:
+        self._content = b""
+
+
+class MemoryTables:
+    """An export fails before each of its parts with `failure_chance`."""
+
+    def __init__(self, engine: MemoryEngine, rng: Random, failure_chance: float = 0.03) -> None:
+        self._engine = engine
+        self._rng = rng
+        self._failure_chance = failure_chance
+
+    def begin_export(self, start: bytes, end: bytes) -> MemoryExport:
+        return MemoryExport(self._parts(start, end))
+
+    def begin_import(self, prefix: bytes) -> MemoryImport:
+        return MemoryImport(self._engine)
+
+    def _parts(self, start: bytes, end: bytes) -> Iterator[TablePart | None]:
+        if self._rng.random() < 0.5:
+            yield None
+        count = self._rng.randint(1, 3)
+        limits = {"limit": count * chunks.CHUNK_ROWS_MAX, "bytes_max": count * chunks.CHUNK_BYTES_MAX}
+        rows = dict(self._engine.scan(start, end, **limits))
+        try:
+            chunks.verify_rows(start[0], list(rows.values()))
+        except Damaged as error:
+            raise TableFailed(str(error)) from error
+        last_key = max(rows, default=start)
+        ends_range = not self._engine.scan(last_key + b"\x00", end, limit=1)
+        content = msgpack.encode(rows) if rows else b""
+        size = len(content) // count + 1
+        for offset in range(0, max(1, len(content)), size):
+            if self._rng.random() < self._failure_chance:
+                raise TableFailed("the child process was killed")
+            piece, is_last = content[offset : offset + size], offset + size >= len(content)
+            added_rows = len(rows) if is_last else 0
+            yield TablePart(offset, added_rows, len(piece), 0, is_last, is_last and ends_range, last_key, piece)

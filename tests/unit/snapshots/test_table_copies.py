@@ -1,0 +1,140 @@
+"""A live copy that sends table files ends with the same rows, and falls back to rows whenever a table fails."""
+
+from random import Random
+
+import pytest
+from support.groups_cluster import groups_cluster
+from support.memory_tables import MemoryExport, MemoryImport, MemoryTables
+from support.raft_replica import initial_configuration
+from support.rows import set_of
+from support.single_node_groups import propose
+from support.virtual_time import eventually, virtual_time
+
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
+from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
+from ringhold.node.snapshots.installation import Installation
+from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.table_receiver import TableReceiver
+from ringhold.node.snapshots.table_walk import TableWalk
+from ringhold.node.storage.checksums import add_checksum
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import Kind, prefix, row_key, state_key
+from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.storage.tables import TableFailed, TablePart
+
+KEYS = [prefix(kind, 1) + bytes([number]) for kind in (Kind.ROW, Kind.CLAIM) for number in range(25)]
+
+
+@pytest.fixture(autouse=True)
+def _small_limits(monkeypatch):
+    monkeypatch.setattr(chunks, "CHUNK_ROWS_MAX", 4)
+    monkeypatch.setattr(changed_keys, "RECENT_BYTES_MAX", 20)
+    monkeypatch.setattr(table_walk, "REPLICA_BYTES_MIN", 0)
+    monkeypatch.setattr(table_walk, "RANGE_BYTES_MIN", 1)
+    monkeypatch.setattr(table_walk, "FIRST_PAUSE_CHUNKS", 1)
+
+
+def rows_of(engine):
+    return [row for bounds in snapshot_ranges(1) for row in engine.scan(*bounds, limit=10**6)]
+
+
+async def copy_under_writes(rng):
+    """Returns the number of tables."""
+    source, target, installation = MemoryEngine(), MemoryEngine(), Installation(1, "n1", 0, table_engine="memory")
+    tables = TableWalk(tables=MemoryTables(source, rng, 0.1), now=float, report_failure=str)
+    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
+    rows_by_index, in_transit = [], []
+
+    def write(batch):
+        state = GroupState(applied_index=len(rows_by_index), configuration=initial_configuration(["a"]).encode())
+        batch.put(state_key(1), add_checksum(state.SerializeToString()))
+        source.write(batch)
+        copy.note(batch)
+        rows_by_index.append(rows_of(source))
+
+    write(WriteBatch(dict.fromkeys(KEYS, add_checksum(b"0"))))
+    while not installation.is_complete:
+        (step,) = rng.choices(["write", "delete range", "cut", "receive", "break"], [12, 1, 16, 16, 1])
+        if step == "write":
+            write(WriteBatch({rng.choice(KEYS): rng.choice([None, add_checksum(rng.randbytes(2))])}))
+        elif step == "delete range":
+            at = rng.randrange(len(KEYS) - 4)
+            write(WriteBatch({}, [(KEYS[at], KEYS[at + 4])]))
+        elif step == "cut" and not (in_transit and in_transit[-1].is_last) and copy.prepare():
+            in_transit.append(copy.next_chunk())
+        elif step == "receive" and in_transit:
+            target.write(installation.accept(in_transit.pop(0)))
+            if installation.table_part:
+                await receiver.store(installation.table_part)
+        elif step == "break" and installation.view:
+            in_transit.clear()
+            assert copy.rewind(installation.request)
+    assert rows_of(target) == rows_by_index[installation.state.applied_index]
+    return installation.tables
+
+
+@pytest.mark.parametrize("seeds", [10, pytest.param(1_000, marks=pytest.mark.exhaustive)])
+@virtual_time
+async def test_the_target_has_the_rows_of_the_state_in_the_last_chunk(seeds):
+    """Whatever is written during a table, whichever chunks are lost, and whichever tables fail."""
+    assert sum([await copy_under_writes(Random(seed)) for seed in range(seeds)]) > 2 * seeds
+
+
+PART = TablePart(0, 1, 9, 3, False, False, row_key(1, b"a"), b"content")
+
+
+@pytest.mark.parametrize(
+    ("encoded", "engine", "reason"),
+    [
+        (PART.encode()[:5], "memory", "header"),
+        (PART.encode()[:-8], "memory", "key"),
+        (PART._replace(offset=7).encode(), "memory", "missing"),
+        (PART._replace(last_key=row_key(2, b"a")).encode(), "memory", "another group"),
+        (PART.encode(), "", "rows are expected"),
+    ],
+)
+def test_a_wrong_part_is_refused(encoded, engine, reason):
+    """Also with the right checksum, which covers the part."""
+    installation = Installation(1, "n1", 0, table_engine=engine, view=1, is_live=True)
+    chunk = SnapshotChunk(view=1, changes=b"", table_part=encoded)
+    chunk.checksum = checksum_of(chunk, 0)
+    with pytest.raises(InvalidChunk, match=reason):
+        installation.accept(chunk)
+    chunk.table_part += b"!"
+    with pytest.raises(InvalidChunk, match="damaged"):
+        installation.accept(chunk)
+
+
+async def fail_to_append(self, content):
+    raise TableFailed("no space left on device")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trouble", [None, "another engine", "slow syncs", "silent child", "full disk"])
+@virtual_time
+async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, monkeypatch):
+    """Only a failure on the target restarts the transfer."""
+    async with groups_cluster(1) as nodes:
+        for node in nodes.nodes.values():
+            node.engine.tables = MemoryTables(node.engine, Random(0), 0)
+        for number in range(6):
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number, b"v"), request_id=b"%d" % number)
+        if trouble == "another engine":
+            nodes["n3"].engine.name = "other"
+        elif trouble == "slow syncs":
+            monkeypatch.setattr(installer, "SYNC_S_MAX", -1)
+        elif trouble == "silent child":
+            monkeypatch.setattr(MemoryExport, "take", lambda _: None)
+        elif trouble == "full disk":
+            monkeypatch.setattr(MemoryImport, "append", fail_to_append)
+        nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
+        await eventually(lambda: nodes["n3"].installer.counts.completed)
+        await eventually(nodes.is_settled)
+        assert rows_of(nodes["n3"].engine) == rows_of(nodes["n1"].engine)
+        events = {event: figures for _, event, figures in nodes.events}
+        assert bool(events["snapshot_completed"]["tables"]) is (trouble is None)
+        assert ("snapshot_table_failed" in events) is (trouble == "silent child")
+        assert ("snapshot_aborted" in events) is (trouble == "full disk")

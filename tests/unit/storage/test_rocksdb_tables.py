@@ -1,0 +1,177 @@
+"""Table files between two RocksDB engines, with real child processes."""
+
+import asyncio
+import os
+import select
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.devices import small_disk
+from support.table_files import ROWS, all_parts, ingest, next_part, random_rows, stored_rows
+
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.rocksdb.engine import FILES, TRANSFERS, RocksdbEngine
+from ringhold.node.storage.rocksdb.gaps import SCANS_PER_SEARCH
+from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.storage.rocksdb.table_export import ChildExport
+from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX, TableOrder
+from ringhold.node.storage.tables import TableFailed
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def source(tmp_path):
+    """Has more rows than a child can write ahead. Half are only in the WAL."""
+    with closing(RocksdbEngine(tmp_path / "source", RocksdbConfig(table_bytes=6 * MIB, exports_max=1))) as engine:
+        engine.write(WriteBatch(random_rows(400, 20_000)))
+        engine._database.flush()
+        engine.write(WriteBatch(random_rows(200, 20_000, seed=1)))
+        yield engine
+
+
+@pytest.fixture
+def target(tmp_path):
+    with closing(RocksdbEngine(tmp_path / "target")) as engine:
+        yield engine
+
+
+def first_table(source):
+    return [part.content for part in all_parts(source.tables.begin_export(*ROWS))]
+
+
+def test_tables_replace_deleted_rows(source, target):
+    """Neither tombstones in the memtable nor a remembered gap hide them, and no other group's row comes along."""
+    source.write(WriteBatch({row_key(2, b"a"): b"other", row_key(1, b"000300"): None}))
+    target.write(WriteBatch(random_rows(400, 1)))
+    target.write(WriteBatch(dict.fromkeys(random_rows(100, 1)), [(row_key(1, b"000100"), ROWS.end)]))
+    with closing(target.snapshot()) as view:
+        assert not any(stored_rows(view) for _ in range(SCANS_PER_SEARCH))
+    assert target._gaps.by_prefix
+    first = all_parts(source.tables.begin_export(*ROWS))
+    second = all_parts(source.tables.begin_export(first[-1].last_key + b"\x00", ROWS.end))
+    for parts in (first, second):
+        asyncio.run(ingest(target, [part.content for part in parts]))
+    assert (first[-1].ends_range, second[-1].ends_range) == (False, True)
+    assert max(len(part.content) for part in first) == PART_BYTES_MAX
+    assert sum(part.rows for part in first + second) == 399
+    with closing(target.snapshot()) as view:
+        assert stored_rows(view) == stored_rows(source)
+    assert target.get(row_key(2, b"a")) is None
+
+
+def test_an_empty_range_has_a_table_without_bytes(target):
+    """RocksDB can't write an empty file."""
+    (part,) = all_parts(target.tables.begin_export(*ROWS))
+    assert (part.content, part.ends_range) == (b"", True)
+
+
+def test_the_child_changes_no_file_of_the_engine(source, tmp_path):
+    """It neither truncates the WAL when it starts, nor deletes newer files when it ends."""
+
+    def files():
+        paths = (tmp_path / "source" / FILES).glob("*[0-9]*")
+        return {path: (path.stat().st_size, path.stat().st_ctime_ns) for path in paths}
+
+    before = files()
+    export = source.tables.begin_export(*ROWS)
+    next_part(export)
+    assert files() == before
+    source._database.compact_range(None, None)
+    newer = files().keys() - before.keys()
+    while not next_part(export).ends_table:
+        pass
+    export.thread.join()
+    assert export._child.returncode == 0
+    assert {path for path in newer if path.suffix == ".log"} <= files().keys()
+    assert all((tmp_path / "source" / FILES / each["name"][1:]).exists() for each in source._database.live_files())
+
+
+def test_a_damaged_row_is_not_exported(source):
+    """The copy then reads it as a row, and reports the damage."""
+    source.write(WriteBatch({row_key(1, b"000100"): b"without a checksum"}))
+    with pytest.raises(TableFailed, match="Damaged"):
+        first_table(source)
+
+
+def test_files_that_lack_a_write_are_not_exported(source, tmp_path):
+    """The target would never get that write."""
+    sequence = source._database.latest_sequence_number() + 1
+    order = TableOrder(source._database.path(), str(tmp_path), ROWS.start.hex(), ROWS.end.hex(), sequence, MIB)
+    with pytest.raises(TableFailed, match="files changed"):
+        all_parts(ChildExport(order))
+
+
+def test_a_killed_child_fails_only_its_table(source, tmp_path):
+    """It leaves no file, and frees its place for another child, which ends with the engine."""
+    export = source.tables.begin_export(*ROWS)
+    next_part(export)
+    assert source.tables.begin_export(*ROWS) is None
+    export._child.kill()
+    with pytest.raises(TableFailed, match="exit code -9"):
+        all_parts(export)
+    export.thread.join()
+    export = source.tables.begin_export(*ROWS)
+    next_part(export)
+    source.close()
+    assert export._child.returncode is not None
+    assert not list((tmp_path / "source" / TRANSFERS).iterdir())
+
+
+KILLED_NODE = """
+import asyncio, pathlib, sys
+from support.table_files import ROWS, next_part
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
+asyncio.run(engine.tables.begin_import(ROWS.start).append(bytes(3_000_000)))
+export = engine.tables.begin_export(*ROWS)
+next_part(export)
+print(export._child.pid, flush=True)
+input()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_a_killed_node_leaves_no_child_and_no_file(source, tmp_path):
+    """The child ends at once, and the next start deletes a table that was being received."""
+    source.close()
+    folder = tmp_path / "source"
+    command = [sys.executable, "-c", KILLED_NODE, folder]
+    with subprocess.Popen(
+        command, cwd=Path(__file__).parents[2], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as node:
+        errors = os.open(f"/proc/{int(node.stdout.readline())}/fd/2", os.O_RDONLY)
+        node.kill()
+    ended = select.poll()
+    ended.register(errors, select.POLLHUP)
+    assert ended.poll(30_000)
+    os.close(errors)
+    assert len(list((folder / TRANSFERS).iterdir())) == 1
+    RocksdbEngine(folder).close()
+    assert not list((folder / TRANSFERS).iterdir())
+
+
+def test_a_refused_table_changes_nothing(source, target, tmp_path):
+    """Whether it is truncated, or its replica was destroyed at the last moment."""
+    contents = first_table(source)
+    with pytest.raises(TableFailed, match="refuses"):
+        asyncio.run(ingest(target, contents[:2]))
+    with pytest.raises(IndexError):
+        asyncio.run(ingest(target, contents, check=[].pop))
+    assert not stored_rows(target)
+    target.close()
+    assert not list((tmp_path / "target" / TRANSFERS).iterdir())
+
+
+def test_a_full_disk_fails_the_table_and_not_the_engine(source, tmp_path):
+    """The space of the partial file is returned."""
+    with small_disk(tmp_path / "device", "4m") as device, closing(RocksdbEngine(device / "engine")) as target:
+        with pytest.raises(TableFailed, match="No space left"):
+            asyncio.run(ingest(target, first_table(source)))
+        target.write(WriteBatch(random_rows(500)))
+        asyncio.run(target.sync())
+        assert stored_rows(target) == random_rows(500)
