@@ -92,7 +92,7 @@ def _syntax(*, set_item: str, comment: str, ignored: str) -> _Syntax:
         rf"|(?P<comment>\(\?#(?:{comment})*+\))"
         r"|(?P<options>\(\?(?!\))(?P<on>[imsx]*+)(?:-(?P<off>[imsx]*+))?[:)])"
         r"|(?P<group>\((?:\?P?<[A-Za-z_]\w*+>|(?![?*])))"
-        r"|(?P<unknown>\([?*]<?.?|\{,[0-9]*\}|[\[\\])"
+        r"|(?P<unknown>\(\?[imsx-]{0,9}[auLUJn]|\([?*]<?.?|\{,[0-9]*\}|[\[\\])"
         r"|(?P<repeat>(?:[*+?]|\{(?P<least>[0-9]++)(?P<comma>,(?P<most>[0-9]*+))?\})[?+]?)"
         r"|(?P<plain>.)"
     )
@@ -392,6 +392,9 @@ def _character(text: str) -> str:
 def _why_unknown(text: str) -> str:
     if text in ("(?=", "(?!", "(?<=", "(?<!"):
         return f"{text} is a lookaround, whose time has no bound: join two conditions with $and or $not"
+    if text.startswith("(?") and text[-1] in "auLUJn":
+        remedy = {"a": "pass re.ASCII to re.compile instead", "u": "use re.compile without it"}
+        return f"the inline flag {text[-1]!r} is not supported: {remedy.get(text[-1], 'use only i, m, s and x')}"
     if text.startswith("{"):
         return f"versions of PCRE read {text[:20]} differently: write {{0{text[1:20]}"
     if text == "[":

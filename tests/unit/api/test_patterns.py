@@ -65,6 +65,8 @@ def test_a_compiled_pattern_stands_where_pymongo_takes_it():
 @pytest.mark.parametrize(
     ("condition", "problem"),
     [
+        ({"$regex": "(?a)b"}, "inline flag 'a'"),
+        ({"$regex": "(?iu:b)"}, "inline flag 'u'"),
         ({"$regex": r"(a)\1"}, "backreference"),
         ({"$regex": "(?P<n>a)(?P=n)"}, "backreferences"),
         ({"$regex": "a(?!b)"}, "lookaround"),
