@@ -77,6 +77,7 @@ CLASSES = (
     "Turns",
     "View",
     "ViewTransaction",
+    "SinglePass",
     "Waiter",
     "Watch",
 )
@@ -87,6 +88,7 @@ NAMES = {
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",
+    "__aiter__": "__iter__",
     "__anext__": "__next__",
 }
 """Names in code, in quoted types and in strings."""

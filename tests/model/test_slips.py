@@ -6,6 +6,7 @@ In slips.txt, each line of Python is followed by the start of its outcome, in wh
 import ast
 import inspect
 import json
+import linecache
 import re
 import time
 import warnings
@@ -57,6 +58,26 @@ class Untyped:
     contact: dict[str, str]
 
 
+@dataclass
+class Newer:
+    __indexes__ = (Index("by_team", "team"),)
+
+    team: str
+    teams: int = 0
+    point: int = 0
+
+
+async def keys_until(results: AsyncResults[Any], last: str) -> None:
+    async for each in results:
+        if each.key.decode() == last:
+            break
+
+
+async def twice(results: AsyncResults[Any]) -> None:
+    await keys(results)
+    await keys(results)
+
+
 async def keys(results: AsyncResults[Any]) -> list[str]:
     return [each.key.decode() async for each in results]
 
@@ -79,6 +100,10 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
     def declaring(**attributes):
         return client.collection(make_dataclass("User", [("name", str)], namespace=attributes), prefix="user/")
 
+    def nesting(declaration, **attributes):
+        contact = make_dataclass("Contact", [("mail", str, declaration)], namespace=attributes)
+        return client.collection(make_dataclass("User", [("contacts", list[contact] | None)]), prefix="user/")
+
     public = ("AsyncClient", "Compare", "CompareNumber", "Patch", "Set")
     return {name: getattr(ringhold, name) for name in public} | {
         "Index": Index,
@@ -87,13 +112,18 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
         "client": client,
         "datetime": datetime,
         "declaring": declaring,
+        "field": field,
         "in_transaction": in_transaction,
         "keys": keys,
+        "keys_until": keys_until,
         "matching": lambda wanted: players.query(wanted, allow_scan=True),
         "models": client.collection(Player, prefix="player/"),
+        "nesting": nesting,
+        "newer": client.collection(Newer, prefix="player/"),
         "players": players,
         "red": players.query({"team": "red"}),
         "time": time,
+        "twice": twice,
     }
 
 
@@ -101,6 +131,7 @@ async def result_of(line: str, names: dict[str, Any]) -> Any:
     """The value of the last statement, or the keys if that is an iterator."""
     *statements, last = line.split("; ")
     source = "\n".join([*statements, f"result = {last}"])
+    linecache.cache["<slip>"] = (len(source), None, source.splitlines(keepends=True), "<slip>")  # as a notebook does
     running = eval(compile(source, "<slip>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
     if inspect.iscoroutine(running):
         await running
@@ -170,3 +201,36 @@ async def test_samples_are_few_and_stay_within_the_shard_and_the_timeout_of_thei
             found = client.query({"team": "red"}, prefix=f"{user}/", hash_tag="a", allow_scan=True, timeout=1)
             assert not await found.exists()
         assert samples == [(b"a", 0.25)] * PREFIXES_MAX
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_mistaken_patch_warns_before_it_writes():
+    """So with warnings as errors, no record changes."""
+    async with client_of() as client:
+        await reset(client)
+        before = [each async for each in client.scan()]
+        for _ in range(2):
+            with pytest.raises(UserWarning, match="did you mean '-points'"):
+                await client.query({}, order_by="points desc", allow_scan=True).patch_first({"team": "blue"})
+        with pytest.raises(UserWarning, match="did you mean 'points'"):
+            await client.patch("player/ann", add={"pionts": 1})
+        assert [each async for each in client.scan()] == before
+
+
+@pytest.mark.long
+@virtual_time
+async def test_correct_patches_cost_one_read_in_all(monkeypatch):
+    async with client_of() as client:
+        await reset(client)
+        reads = []
+        get_many = client.get_many
+
+        def recorded(keys, timeout):
+            reads.append(keys)
+            return get_many(keys, timeout=timeout)
+
+        monkeypatch.setattr(client, "get_many", recorded)
+        for number, name in enumerate(PLAYERS):
+            await client.patch(f"player/{name}", {"seen": {f"game{number}": True}}, add={"points": 1})
+        assert reads == [[b"player/ann"]]

@@ -12,6 +12,9 @@ from ..arguments import wrong_type
 from .index_definitions import FIELDS_MAX
 from .index_fields import split_field_list
 
+ABSENT_SORT_FIELD = "no matching record has the sort field"
+"""The start of a node's warning, by which clients recognize it."""
+
 SIGNS = {"1": "", "asc": "", "ascending": "", "-1": "-", "desc": "-", "descending": "-"}
 
 _SQL_DIRECTION = re.compile(r"(.*[^ ]) ++(asc|desc)", re.IGNORECASE)

@@ -111,9 +111,10 @@ from .field_warnings import (
     check_page,
     check_patches,
     check_prefix,
-    check_watch,
     explain_no_records,
     has_negation,
+    index_selection,
+    sample_values,
     selection_of,
 )
 from .iterators import AsyncMatches, AsyncResults
@@ -131,11 +132,12 @@ from .paging import (
 from .queries import AsyncQuery
 from .query_actions import AsyncStoredActions
 from .query_warnings import (
+    check_watch,
     explain_index_name,
+    explain_missing_index,
     explain_no_entries,
     explain_no_matches,
     explain_order,
-    sample_values,
 )
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
@@ -609,8 +611,10 @@ class AsyncClient:
             if_present=if_present,
             if_version=if_version,
         )
+        sender = self._sender
+        call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
         await check_patches(self, (mutation,), timeout)
-        return await self._sender.run(self._sender.core.patch(mutation, timeout, return_record))
+        return await sender.run(call)
 
     async def touch(
         self,
@@ -785,8 +789,11 @@ class AsyncClient:
         matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if where:
             matches._after_empty_page(lambda: explain_no_matches(self, where))
-        if not (page_token or allow_partial or pages.stale or hash_tag or limit == 0):  # a probe needs all leaders
-            matches._explain_none = lambda: explain_no_entries(self, name, value, start, end)
+        if not (page_token or allow_partial or pages.stale or limit == 0):  # a probe needs the leaders
+            selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
+            matches._explain_none = lambda: explain_no_entries(selection, name, value, start, end)
+            if filter and has_negation(filter):
+                matches._after_each_page(lambda _: check_filter(selection))
         return matches
 
     def query(
@@ -828,16 +835,17 @@ class AsyncClient:
             query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
         )
         timeout_s = self._sender.core.call_timeout_s(timeout)
+        text = filter if isinstance(filter, wire.CheckedFilter) else criteria.filter
+        selection = Selection(self, text, criteria.prefix, hash_tag, timeout)
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,
             page_token=page_token,
             on_long_count=partial(warn_of_moving_records, self._sender),
-            on_ordered=partial(explain_order, self),
-            actions=AsyncStoredActions(client=self, criteria=criteria, timeout_s=timeout_s),
+            on_ordered=partial(explain_order, selection),
+            actions=AsyncStoredActions(selection=selection, criteria=criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
         if not (page_token or limit == 0 or consistency == "stale"):  # a probe needs all leaders
-            selection = selection_of(self, criteria, timeout)
             results._explain_none = partial(explain_no_records, selection)
             if request.fields or has_negation(criteria.filter):
                 results._warn_by(partial(check_page, selection, request.fields))
@@ -873,13 +881,14 @@ class AsyncClient:
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
         aggregate = await fetch_aggregate(self._sender, criteria, named, groups_max, timeout)
+        selection = selection_of(self, criteria, timeout)
         for path, result in ordered_texts(named, aggregate):
             if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
-                warn_of_ordered_texts(path, result, await sample_values(self, criteria.prefix))
+                warn_of_ordered_texts(path, result, await sample_values(selection))
         if aggregate.total.count:
-            await check_aggregate(selection_of(self, criteria, timeout), named, aggregate)
+            await check_aggregate(selection, named, aggregate)
         else:
-            await explain_no_records(selection_of(self, criteria, timeout))
+            await explain_no_records(selection)
         return aggregate
 
     @overload
@@ -936,7 +945,7 @@ class AsyncClient:
         pages.begin(page_token)
         results: AsyncResults[Any] = AsyncResults(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            selection = Selection(self, filter, prefix, timeout=timeout)
+            selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start or after, end))
             results._explain_none = partial(explain_no_records, selection)
             if has_negation(filter):
                 results._after_each_page(lambda _: check_filter(selection))
@@ -960,7 +969,7 @@ class AsyncClient:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count async for page in all_pages(self._sender, request, timeout)])
-        selection = Selection(self, filter, prefix, timeout=timeout)
+        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
         if not count:
             await explain_no_records(selection)
         elif has_negation(filter):
@@ -987,8 +996,11 @@ class AsyncClient:
         count: int = sum([page.count async for page in counted_entries(self._sender, request, timeout)])
         if where and not count:
             await explain_no_matches(self, where)
-        if not count and not hash_tag:
-            await explain_no_entries(self, name, value, start, end)
+        selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
+        if not count:
+            await explain_no_entries(selection, name, value, start, end)
+        elif has_negation(filter):
+            await check_filter(selection)
         return count
 
     async def count_by_value(
@@ -1001,10 +1013,13 @@ class AsyncClient:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
+        selection = index_selection(self, name, options)
         if not (counts := await value_counts(counted_entries(self._sender, request, options.get("timeout")))):
             await explain_no_matches(self, options.get("where"))
             if not options.get("hash_tag"):  # the probe needs all leaders
-                await explain_index_name(self, name, value)
+                await explain_index_name(selection, name, value)
+        if not counts or has_negation(selection.filter):
+            await check_filter(selection)
         return counts
 
     async def explain_query(
@@ -1056,14 +1071,14 @@ class AsyncClient:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        hash_tag, timeout = options.get("hash_tag"), options.get("timeout")
-        await check_filter(Selection(self, options.get("filter"), request.key_prefix or None, hash_tag, timeout))
+        selection = index_selection(self, name, options, request.key_prefix)
+        await check_filter(selection)
         if not (
             count := await delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
         ):
             await explain_no_matches(self, options.get("where"))
             if not options.get("hash_tag"):  # the probe needs all leaders
-                await explain_index_name(self, name, value)
+                await explain_index_name(selection, name, value)
         return count
 
     async def patch_matches(
@@ -1114,7 +1129,7 @@ class AsyncClient:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        selection = Selection(self, filter, prefix, timeout=timeout)
+        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
         await check_filter(selection)
         count = await delete_pages(self._sender, request, timeout_s)
         if not count:
@@ -1218,6 +1233,8 @@ class AsyncClient:
         response = await self._sender.run(
             self._sender.core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout)
         )
+        if not response.existed:
+            await explain_missing_index(self, name, timeout)
         return bool(response.existed)
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
@@ -1226,6 +1243,8 @@ class AsyncClient:
         response = await self._sender.run(
             self._sender.core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout)
         )
+        if not response.existed:
+            await explain_missing_index(self, name, timeout)
         pauses = iter(PAUSES_S)
         while wait and response.existed:
             index = await index_after_pause(self._sender, name, pauses, timeout)

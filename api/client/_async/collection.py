@@ -581,11 +581,12 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         try:
             if keep_ttl and (parts := patch.for_cluster()) is not None and not (may_have_forms and patch.forms()):
                 merge, sums = parts
-                return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
-            if (edits := patch.edits_for_cluster()) is None:
+                prepared = Patch(whole_key, merge, add=sums, if_version=if_version)
+            elif (edits := patch.edits_for_cluster()) is not None:
+                fill_new_ttl(edits, ttl_s, keep_ttl)
+                prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
+            else:
                 return None
-            fill_new_ttl(edits, ttl_s, keep_ttl)
-            prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
             sender = sender_of(self.client)
             return cast("int", await sender.run(sender.core.patch(prepared, timeout, return_record=False)))
         except RingholdError as error:
@@ -888,6 +889,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
     def _stored_query(self, **arguments: Any) -> AsyncQuery[Record]:
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""
+        if isinstance(text := arguments.get("filter"), str):
+            arguments["filter"] = wire.CheckedFilter(text)
         results = self.client.query(**arguments)
         results._explain_none = None
         results._set_selects_all(False)  # the client may test more than it sends

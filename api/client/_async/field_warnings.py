@@ -1,27 +1,30 @@
 """Warns of fields in filters, aggregates and patches that do not fit the stored records.
 
-A client examines each field once, with an extra request that needs no other partitions than the call itself.
-No call fails because that request does.
+A client examines each field once, with extra requests. Unless a mistake is already likely, they need no other
+partitions than the call itself. No call fails because they do.
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._internal.arguments import Duration, Text, to_bytes
+from ..._internal.keys import prefix_end
 from ..._internal.values.paths import Path, names_of, path_text
-from ...errors import RingholdError, format_key
+from ...errors import RingholdError
 from .._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from .._core.outside_calls import running
-from ..operations import Filter, Patch
-from .query_warnings import explain_index_name
+from .._core.wire import CheckedFilter
+from ..operations import EDIT_NAMES, Filter, Patch
+from ..results import Record
 from .sender import sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
     from ..._internal.aggregates.results import Aggregate
-    from ...proto.ringhold.v1.kv_pb2 import WatchRequest
     from ...proto.ringhold.v1.queries_pb2 import Criteria
     from .._core.record_samples import RecordSample
     from .client import AsyncClient
@@ -29,47 +32,87 @@ if TYPE_CHECKING:
 PATCHED_KEYS_MAX = 10
 """Of the records that are read to examine the patches of one batch."""
 
+KINDS_MAX = 8
+"""Of the key prefixes that are sampled for a call without a prefix."""
+
+_edits_of = attrgetter(*EDIT_NAMES)
+
 
 class Selection(NamedTuple):
-    """The records that a call selects, and its timeout. Without a prefix, a sample would have unrelated records."""
+    """The records that a call selects by `prefix`, `key_range` or `index_name`, and its timeout."""
 
     client: "AsyncClient"
     filter: Filter | None
     prefix: Text | None
     hash_tag: Text | None = None
     timeout: Duration | None = None
+    key_range: tuple[Text | None, Text | None] = (None, None)
+    index_name: str | None = None
 
     @property
     def key_prefix(self) -> bytes:
         return to_bytes("prefix", self.prefix or b"")
+
+    @property
+    def scope(self) -> bytes:
+        """Names the records, so that a field is examined once for them."""
+        return self.key_prefix or to_bytes("start", self.index_name or self.key_range[0] or b"")
 
 
 def selection_of(client: "AsyncClient", criteria: "Criteria", timeout: Duration | None) -> Selection:
     return Selection(client, criteria.filter, criteria.prefix, criteria.hash_tag or None, timeout)
 
 
-def _probe_timeout_s(client: "AsyncClient", call_timeout: Duration | None) -> float:
+def index_selection(client: "AsyncClient", name: str, options: Mapping[str, Any], prefix: bytes = b"") -> Selection:
+    """For the `options` of an index lookup. `prefix` is the key prefix of a view."""
+    filter, hash_tag, timeout = map(options.get, ("filter", "hash_tag", "timeout"))
+    return Selection(client, filter, prefix, hash_tag, timeout, index_name=name)
+
+
+def probe_timeout_s(client: "AsyncClient", call_timeout: Duration | None) -> float:
     from .._core.hints import PROBE_TIMEOUT_S
 
     return min(PROBE_TIMEOUT_S, sender_of(client).core.call_timeout_s(call_timeout) / 4)
 
 
-async def _sample(selection: Selection, wanted: Filter | None = None) -> list[bytes]:
-    """The values of the first records that match `wanted`. It reads one page, however rare they are."""
+async def _first_records(selection: Selection, wanted: Filter | None) -> list[Record]:
+    """It reads one page, however rare the matches are."""
     from .._core.numeric_texts import SAMPLE_RECORDS
 
-    client = selection.client
+    client, prefix, hash_tag = selection.client, selection.key_prefix, selection.hash_tag
+    options: Any = {"filter": wanted, "limit": SAMPLE_RECORDS, "timeout": probe_timeout_s(client, selection.timeout)}
     with suppress(RingholdError), running(None):  # no call fails for a warning
-        records = client.query(
-            wanted,
-            prefix=selection.key_prefix,
-            hash_tag=selection.hash_tag,
-            allow_scan=True,
-            limit=SAMPLE_RECORDS,
-            timeout=_probe_timeout_s(client, selection.timeout),
-        )
-        return [each.value for each in await records._next_page() or ()]
+        if selection.index_name is not None and not prefix:
+            matches = client.find(selection.index_name, hash_tag=hash_tag, **options)
+            return [each.record for each in await matches._next_page() or ()]
+        if hash_tag:
+            return await client.query(prefix=prefix, hash_tag=hash_tag, allow_scan=True, **options)._next_page() or []
+        bounds = zip(("prefix", "start", "end"), (prefix, *selection.key_range), strict=True)
+        options |= {name: bound for name, bound in bounds if bound}
+        records: list[Record] | None = await client.scan(**options)._next_page()
+        return records or []
     return []
+
+
+async def sample_values(selection: Selection, wanted: Filter | None = None) -> list[bytes]:
+    """The values of the first records that match `wanted`, which replaces the filter of the selection."""
+    return [each.value for each in await _first_records(selection, wanted)]
+
+
+async def sample_of_all_kinds(selection: Selection) -> list[bytes]:
+    """The first keys of the cluster say nothing about those with other prefixes, so it skips from prefix to prefix."""
+    from .._core.numeric_texts import SAMPLE_RECORDS
+
+    if selection.scope or selection.hash_tag or any(selection.key_range):
+        return await sample_values(selection)
+    values: list[bytes] = []
+    for _ in range(KINDS_MAX):
+        records = await _first_records(selection, None)
+        values += [each.value for each in records]
+        if len(records) < SAMPLE_RECORDS or not (kind := re.match(rb"[^/:]*[/:]", records[-1].key)):
+            break
+        selection = selection._replace(key_range=(prefix_end(kind[0]), None))
+    return values
 
 
 async def _warn_if_confirmed(
@@ -83,7 +126,7 @@ async def _warn_if_confirmed(
     if not any(mistakes(sample)):
         return
     if absent := [{path_text(each): {"$exists": True}} for each in paths if not sample.has(each)]:
-        sample = RecordSample(values + await _sample(selection, {"$or": absent}))
+        sample = RecordSample(values + await sample_values(selection, {"$or": absent}))
     for message in mistakes(sample):
         warn_program(message)
 
@@ -94,17 +137,6 @@ def check_prefix(prefix: Text | None) -> None:
     warn_of_odd_prefix(prefix)
 
 
-async def check_watch(client: "AsyncClient", request: "WatchRequest") -> None:
-    """A mistaken watch would just stay silent."""
-    from ..._internal.program_warnings import warn_program
-
-    check_prefix(request.key or request.prefix)
-    if request.key.endswith(b"/"):
-        warn_program(f"the watch is for the single key {format_key(request.key)}: for the keys under it, use prefix=")
-    if request.HasField("index"):
-        await explain_index_name(client, request.index.name)
-
-
 async def explain_no_records(selection: Selection) -> None:
     """Looks for a mistake in a selection that has matched nothing."""
     check_prefix(selection.prefix)
@@ -113,7 +145,7 @@ async def explain_no_records(selection: Selection) -> None:
 
 async def check_filter(selection: Selection, *, found_nothing: bool = False) -> None:
     """Bulk writes call it first, because `$ne` on a misspelled field selects every record."""
-    if not selection.filter or selection.prefix is None:
+    if not selection.filter or isinstance(selection.filter, CheckedFilter):
         return
     from ..._internal.filters.parsing import filter_text, parse_filter
     from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
@@ -122,12 +154,12 @@ async def check_filter(selection: Selection, *, found_nothing: bool = False) -> 
     root = parse_filter(filter_text(selection.filter)).root
     suspicions = sender_of(selection.client).suspicions
     operands = operands_by_path(root)
-    paths = [each for each in operands if suspicions.take_field("field", selection.key_prefix, each)]
+    paths = [each for each in operands if suspicions.take_field("field", selection.scope, each)]
     compared = sorted(compared_with_numbers(root)) if found_nothing else []
-    numeric = [each for each in compared if suspicions.take_field("numeric text", selection.key_prefix, each)]
+    numeric = [each for each in compared if suspicions.take_field("numeric text", selection.scope, each)]
     if not paths and not numeric:
         return
-    values = await _sample(selection)
+    values = await sample_of_all_kinds(selection)
     warn_of_compared_texts(numeric, values)
     if paths:
         await _warn_if_confirmed(selection, values, paths, lambda sample: sample.filter_mistakes(paths, operands))
@@ -136,8 +168,8 @@ async def check_filter(selection: Selection, *, found_nothing: bool = False) -> 
 async def check_fields(selection: Selection, fields: Iterable[str]) -> None:
     suspicions = sender_of(selection.client).suspicions
     named = [names_of(each) for each in fields]
-    if paths := [each for each in named if suspicions.take_field("field", selection.key_prefix, each)]:
-        values = await _sample(selection)
+    if paths := [each for each in named if suspicions.take_field("field", selection.scope, each)]:
+        values = await sample_of_all_kinds(selection)
         await _warn_if_confirmed(selection, values, paths, lambda sample: sample.field_mistakes(paths, named))
 
 
@@ -152,7 +184,7 @@ async def check_index_fields(client: "AsyncClient", index: DeclaredIndex) -> Non
     fields = definition_of(index).fields
     paths = [each.path for each in fields if not each.has_substitutes]
     for path in paths:
-        if (advice := notation_advice(path)) and not await _sample(selection, {path: {"$exists": True}}):
+        if (advice := notation_advice(path)) and not await sample_values(selection, {path: {"$exists": True}}):
             warn_program(f"the index reads one field named {path!r}: {advice}")
     if len(fields) > 1 and not index.built_empty:
         await check_fields(selection, paths)
@@ -182,16 +214,20 @@ async def check_aggregate(selection: Selection, named: "NamedAggregation", resul
     await check_fields(selection, [each.stored.path for each in fields])
 
 
-def _new_dotted_names(client: "AsyncClient", merge: object) -> list[tuple[str, ...]]:
+def _new_dotted_names(client: "AsyncClient", members: Mapping[Any, object]) -> list[Path]:
     """Also warns of MongoDB's operators, for which no record is needed."""
-    is_flat = isinstance(merge, dict) and not any(isinstance(merge[it], dict) or "." in str(it) for it in merge)
-    if not merge or is_flat:  # most patches
+    if not any(isinstance(members[it], dict) or "." in str(it) for it in members):  # most patches
         return []
     from .._core.hints import dotted_names, warn_of_update_operators
 
-    members = _members(merge)
     warn_of_update_operators(members)
     return [each for each in dotted_names(members) if sender_of(client).suspicions.take("dotted name", each)]
+
+
+def _new_patched_paths(client: "AsyncClient", patch: Patch, members: Mapping[Any, object]) -> list[Path]:
+    """All paths of the patch, if the client has not yet examined one of them."""
+    edited = [path for each in _edits_of(patch) if each and isinstance(each, Mapping) for path in each]
+    return sender_of(client).suspicions.take_patch(members, edited)
 
 
 def _members(merge: object) -> Mapping[Any, object]:
@@ -221,35 +257,71 @@ def _literal_name_text(name: str) -> str:
 
 
 async def check_patches(client: "AsyncClient", operations: Iterable[object], timeout: Duration | None) -> None:
-    """In a merge patch a dot is a part of the name, unlike in `add` and in indexes."""
+    """Looks for misspelled fields, and for dots in a merge patch, where they are a part of the name."""
     suspects = []
-    for each in operations:
-        if isinstance(each, Patch) and (paths := _new_dotted_names(client, each.merge)):
-            suspects.append((each.key, paths))
+    patches = [each for each in operations if isinstance(each, Patch)]
+    for place, patch in enumerate(patches):
+        members = _members(patch.merge)
+        dotted = _new_dotted_names(client, members)
+        paths = _new_patched_paths(client, patch, members) if place < PATCHED_KEYS_MAX else []
+        if dotted or paths:
+            suspects.append((to_bytes("key", patch.key), dotted, paths))
             if len(suspects) == PATCHED_KEYS_MAX:
                 break
     if not suspects:
         return
-    with suppress(RingholdError):  # the patch itself reports what concerns it
-        records = await client.get_many([key for key, _ in suspects], timeout=_probe_timeout_s(client, timeout))
-        for (_, paths), record in zip(suspects, records, strict=True):
+    with suppress(RingholdError), running(None):  # the patch itself reports what concerns it
+        records = await client.get_many([key for key, _, _ in suspects], timeout=probe_timeout_s(client, timeout))
+        for (_, dotted, paths), record in zip(suspects, records, strict=True):
             if record is not None:
-                _warn_of_hidden_fields(paths, [record.value])
+                _warn_of_hidden_fields(dotted, [record.value])
+                await _check_patched_record(client, record, paths, timeout)
 
 
-def check_patch_of_value(client: "AsyncClient", value: bytes, merge: object) -> None:
-    if paths := _new_dotted_names(client, merge):
-        _warn_of_hidden_fields(paths, [value])
+async def _check_patched_record(
+    client: "AsyncClient", record: Record, paths: list[Path], timeout: Duration | None
+) -> None:
+    """Only a likely typo costs more requests, which compare the record with its neighbours."""
+    from .._core.record_samples import RecordSample
+
+    if any(RecordSample([record.value]).patch_mistakes(paths)):
+        prefix = record.key[: max(record.key.rfind(b"/"), record.key.rfind(b":")) + 1]
+        await _check_patched_paths(Selection(client, None, prefix, timeout=timeout), paths, [record.value])
 
 
-async def check_patch_by_filter(selection: Selection, merge: object) -> None:
+async def _check_patched_paths(selection: Selection, paths: list[Path], known: list[bytes]) -> None:
+    values = known + await sample_values(selection)
+    await _warn_if_confirmed(selection, values, paths, lambda sample: sample.patch_mistakes(paths))
+
+
+def check_patch_of_value(client: "AsyncClient", value: bytes, patch: Patch) -> None:
+    """For a transaction, which has read the record, and holds its lock."""
+    members = _members(patch.merge)
+    if dotted := _new_dotted_names(client, members):
+        _warn_of_hidden_fields(dotted, [value])
+    if paths := _new_patched_paths(client, patch, members):
+        from ..._internal.program_warnings import warn_program
+        from .._core.record_samples import RecordSample
+
+        for message in RecordSample([value]).patch_mistakes(paths):
+            warn_program(message)
+
+
+async def check_patch_by_filter(selection: Selection, patch: Patch) -> None:
+    await check_filter(selection)
+    members = _members(patch.merge)
+    if paths := _new_patched_paths(selection.client, patch, members):
+        await _check_patched_paths(selection, paths, [])
+    await _check_dotted_nulls(selection, members)
+
+
+async def _check_dotted_nulls(selection: Selection, members: Mapping[Any, object]) -> None:
     """Warns if `{"a.b": None}` would remove nothing, while a match has the nested field.
 
     The nodes refuse other dotted names here, but accept None so that such a member can be removed. This check must not
     refuse it either, because a repeated cleanup looks the same.
     """
-    await check_filter(selection)
-    names = [name for name, value in _members(merge).items() if value is None and isinstance(name, str) and "." in name]
+    names = [name for name, value in members.items() if value is None and isinstance(name, str) and "." in name]
     if not names:
         return
     from ..._internal.filters.parsing import filter_text
@@ -258,7 +330,7 @@ async def check_patch_by_filter(selection: Selection, merge: object) -> None:
 
     either = [{path_text(path): {"$exists": True}} for name in names for path in ([name], name.split("."))]
     wanted = f'{{"$and": [{filter_text(selection.filter or {})}, {json.dumps({"$or": either})}]}}'
-    sample = RecordSample(await _sample(selection, wanted))
+    sample = RecordSample(await sample_values(selection, wanted))
     for name in names:
         if sample.has(tuple(name.split("."))) and not sample.has((name,)):
             warn_program(_literal_name_text(name))

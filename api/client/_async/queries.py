@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
-OnOrdered: TypeAlias = Callable[[bytes, Sequence[str], Sequence[Any]], Awaitable[None]]
-"""Gets the prefix, the order and the matches of a page, and may warn."""
+OnOrdered: TypeAlias = Callable[[Sequence[str], Sequence[Any]], Awaitable[None]]
+"""Gets the order and the matches of a page, and may warn."""
 
 
 class AsyncQuery(AsyncResults[Item]):
@@ -263,7 +263,7 @@ def check_names(method: str, options: Mapping[str, object], known: frozenset[str
 
 async def check_order(on_ordered: OnOrdered, request: QueryRequest, page: list[Any]) -> None:
     if page:
-        await on_ordered(request.criteria.prefix, request.order_by, page)
+        await on_ordered(request.order_by, page)
 
 
 async def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:

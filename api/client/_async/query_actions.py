@@ -6,15 +6,14 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
-from .field_warnings import check_filter, check_patch_by_filter, selection_of
+from .field_warnings import Selection, check_filter, check_patch_by_filter
 from .paging import delete_pages
-from .query_warnings import explain_order
+from .query_warnings import check_order_of_patch
 from .sender import AsyncSender, sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .client import AsyncClient
 
 
 class AsyncActions(Protocol):
@@ -45,8 +44,9 @@ class AsyncStoredActions:
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
 
-    def __init__(self, *, client: "AsyncClient", criteria: Criteria, timeout_s: float) -> None:
-        self._client = client
+    def __init__(self, *, selection: Selection, criteria: Criteria, timeout_s: float) -> None:
+        self._selection = selection
+        self._client = selection.client
         self._criteria = criteria
         self._timeout_s = timeout_s
 
@@ -65,7 +65,7 @@ class AsyncStoredActions:
         return bool(self._criteria.filter)
 
     async def delete(self) -> int:
-        await check_filter(selection_of(self._client, self._criteria, self._timeout_s))
+        await check_filter(self._selection)
         return await delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
@@ -80,11 +80,13 @@ class AsyncStoredActions:
     ) -> Record[Any] | None:
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by)
         edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
-        Patch(b"", changes, **edits)._fill_edits(request.edits)
+        patch = Patch(b"", changes, **edits)
+        patch._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        await check_patch_by_filter(selection_of(self._client, self._criteria, timeout), changes)
-        await explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
+        selection = self._selection._replace(timeout=timeout)
+        await check_patch_by_filter(selection, patch)
+        await check_order_of_patch(selection, request)
         record, warnings = await self._sender.run(call)
         for message in warnings:
             from ..._internal.program_warnings import warn_after_write  # a program without warnings starts faster

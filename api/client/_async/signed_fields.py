@@ -13,7 +13,7 @@ from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, ListDefinitionsRequest, RebuildIndexRequest
 from .._core.declared_indexes import DeclaredIndex, definition_of, listing_of
 from .._core.earlier_nodes import HOW_TO_UPGRADE
-from .query_warnings import sample_values
+from .field_warnings import Selection, sample_values
 from .sender import AsyncSender
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ async def warn_of_ignored_signs(client: "AsyncClient", index: DeclaredIndex) -> 
         return
     from ..._internal.program_warnings import warn_program
 
-    sample = await sample_values(client, index.prefix)
+    sample = await sample_values(Selection(client, None, index.prefix))
     for path in (field.path for field in definition_of(index).fields):
         if re.fullmatch(r"-\w[\w.]*", path) and _occurs(path[1:], sample) and not _occurs(path, sample):
             warn_program(

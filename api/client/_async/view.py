@@ -52,11 +52,18 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .field_warnings import Selection, check_filter, check_patch_of_value, check_prefix, selection_of
+from .field_warnings import (
+    check_filter,
+    check_patch_of_value,
+    check_prefix,
+    has_negation,
+    index_selection,
+    selection_of,
+)
 from .iterators import AsyncMatches, AsyncResults
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import AsyncQuery
-from .query_warnings import explain_no_entries, explain_no_matches
+from .query_warnings import explain_missing_index, explain_no_entries, explain_no_matches
 from .sender import sender_of
 from .watch import AsyncWatch
 
@@ -188,8 +195,9 @@ class AsyncView(Generic[Decoded]):
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value
 
-        check_patch_of_value(self.client, record.value, changes)
-        return patched_value(record.value, Patch(record.key, changes, **edits))
+        patch = Patch(record.key, changes, **edits)
+        check_patch_of_value(self.client, record.value, patch)
+        return patched_value(record.value, patch)
 
     def _in_shard(
         self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any
@@ -272,6 +280,8 @@ class AsyncView(Generic[Decoded]):
 
     async def _has_index(self, name: str, timeout: Duration | None) -> bool:
         found = (await index_listing(sender_of(self.client), timeout)).indexes.get(name)
+        if found is None:
+            await explain_missing_index(self.client, name, timeout)
         return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -452,9 +462,8 @@ class AsyncView(Generic[Decoded]):
         self._check_filter(options)
         token = options.pop("page_token", None)
         matches = self.client.find(name, value, with_records=True, **options)
-        if options.get("filter") and matches._explain_none is not None:
-            selection = Selection(self.client, options["filter"], self.prefix or None, timeout=options.get("timeout"))
-            matches._after_empty_page(lambda: check_filter(selection))
+        if matches._explain_none is not None:
+            matches._explain_none = lambda: self._explain_none(name, value, options)
         return matches._within(self.prefix, token, self._match)
 
     async def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
@@ -489,6 +498,8 @@ class AsyncView(Generic[Decoded]):
             count += page.count
         if not count:
             await self._explain_none(name, value, options)
+        elif has_negation(options.get("filter")):
+            await check_filter(index_selection(self.client, name, options, self.prefix))
         return count
 
     async def count_by_value(
@@ -503,6 +514,8 @@ class AsyncView(Generic[Decoded]):
         if (first := await self._first_count(request, options)) is not None:
             if not (counted := await value_counts(self._counted_pages(first, request, options))):
                 await self._explain_none(name, value, options)
+            elif has_negation(options.get("filter")):
+                await check_filter(index_selection(self.client, name, options, self.prefix))
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
@@ -545,10 +558,10 @@ class AsyncView(Generic[Decoded]):
                     yield match
             page = await matches._next_page()
 
-    async def _explain_none(self, name: str, value: object, options: MatchOptions) -> None:
+    async def _explain_none(self, name: str, value: object, options: MatchOptions | FindOptions) -> None:
         await explain_no_matches(self.client, options.get("where"))
-        if not options.get("hash_tag"):
-            await explain_no_entries(self.client, name, value, options.get("start"), options.get("end"))
+        selection = index_selection(self.client, name, options, self.prefix)
+        await explain_no_entries(selection, name, value, options.get("start"), options.get("end"))
 
     async def patch_matches(
         self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]

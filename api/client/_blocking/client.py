@@ -112,9 +112,10 @@ from .field_warnings import (
     check_page,
     check_patches,
     check_prefix,
-    check_watch,
     explain_no_records,
     has_negation,
+    index_selection,
+    sample_values,
     selection_of,
 )
 from .iterators import Matches, Results
@@ -133,11 +134,12 @@ from .paging import (
 from .queries import Query
 from .query_actions import StoredActions
 from .query_warnings import (
+    check_watch,
     explain_index_name,
+    explain_missing_index,
     explain_no_entries,
     explain_no_matches,
     explain_order,
-    sample_values,
 )
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result, read_and_write
@@ -605,8 +607,10 @@ class Client:
             if_present=if_present,
             if_version=if_version,
         )
+        sender = self._sender
+        call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
         check_patches(self, (mutation,), timeout)
-        return self._sender.run(self._sender.core.patch(mutation, timeout, return_record))
+        return sender.run(call)
 
     def touch(
         self,
@@ -781,8 +785,11 @@ class Client:
         matches: Matches[Any] = Matches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if where:
             matches._after_empty_page(lambda: explain_no_matches(self, where))
-        if not (page_token or allow_partial or pages.stale or hash_tag or limit == 0):  # a probe needs all leaders
-            matches._explain_none = lambda: explain_no_entries(self, name, value, start, end)
+        if not (page_token or allow_partial or pages.stale or limit == 0):  # a probe needs the leaders
+            selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
+            matches._explain_none = lambda: explain_no_entries(selection, name, value, start, end)
+            if filter and has_negation(filter):
+                matches._after_each_page(lambda _: check_filter(selection))
         return matches
 
     def query(
@@ -824,16 +831,17 @@ class Client:
             query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
         )
         timeout_s = self._sender.core.call_timeout_s(timeout)
+        text = filter if isinstance(filter, wire.CheckedFilter) else criteria.filter
+        selection = Selection(self, text, criteria.prefix, hash_tag, timeout)
         results: Query[Record] = Query(
             pages=pages,
             page_token=page_token,
             on_long_count=partial(warn_of_moving_records, self._sender),
-            on_ordered=partial(explain_order, self),
-            actions=StoredActions(client=self, criteria=criteria, timeout_s=timeout_s),
+            on_ordered=partial(explain_order, selection),
+            actions=StoredActions(selection=selection, criteria=criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
         if not (page_token or limit == 0 or consistency == "stale"):  # a probe needs all leaders
-            selection = selection_of(self, criteria, timeout)
             results._explain_none = partial(explain_no_records, selection)
             if request.fields or has_negation(criteria.filter):
                 results._warn_by(partial(check_page, selection, request.fields))
@@ -869,13 +877,14 @@ class Client:
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
         aggregate = fetch_aggregate(self._sender, criteria, named, groups_max, timeout)
+        selection = selection_of(self, criteria, timeout)
         for path, result in ordered_texts(named, aggregate):
             if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
-                warn_of_ordered_texts(path, result, sample_values(self, criteria.prefix))
+                warn_of_ordered_texts(path, result, sample_values(selection))
         if aggregate.total.count:
-            check_aggregate(selection_of(self, criteria, timeout), named, aggregate)
+            check_aggregate(selection, named, aggregate)
         else:
-            explain_no_records(selection_of(self, criteria, timeout))
+            explain_no_records(selection)
         return aggregate
 
     @overload
@@ -932,7 +941,7 @@ class Client:
         pages.begin(page_token)
         results: Results[Any] = Results(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            selection = Selection(self, filter, prefix, timeout=timeout)
+            selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start or after, end))
             results._explain_none = partial(explain_no_records, selection)
             if has_negation(filter):
                 results._after_each_page(lambda _: check_filter(selection))
@@ -956,7 +965,7 @@ class Client:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count for page in all_pages(self._sender, request, timeout)])
-        selection = Selection(self, filter, prefix, timeout=timeout)
+        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
         if not count:
             explain_no_records(selection)
         elif has_negation(filter):
@@ -983,8 +992,11 @@ class Client:
         count: int = sum([page.count for page in counted_entries(self._sender, request, timeout)])
         if where and not count:
             explain_no_matches(self, where)
-        if not count and not hash_tag:
-            explain_no_entries(self, name, value, start, end)
+        selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
+        if not count:
+            explain_no_entries(selection, name, value, start, end)
+        elif has_negation(filter):
+            check_filter(selection)
         return count
 
     def count_by_value(
@@ -997,10 +1009,13 @@ class Client:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
+        selection = index_selection(self, name, options)
         if not (counts := value_counts(counted_entries(self._sender, request, options.get("timeout")))):
             explain_no_matches(self, options.get("where"))
             if not options.get("hash_tag"):  # the probe needs all leaders
-                explain_index_name(self, name, value)
+                explain_index_name(selection, name, value)
+        if not counts or has_negation(selection.filter):
+            check_filter(selection)
         return counts
 
     def explain_query(
@@ -1052,12 +1067,12 @@ class Client:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        hash_tag, timeout = options.get("hash_tag"), options.get("timeout")
-        check_filter(Selection(self, options.get("filter"), request.key_prefix or None, hash_tag, timeout))
+        selection = index_selection(self, name, options, request.key_prefix)
+        check_filter(selection)
         if not (count := delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))):
             explain_no_matches(self, options.get("where"))
             if not options.get("hash_tag"):  # the probe needs all leaders
-                explain_index_name(self, name, value)
+                explain_index_name(selection, name, value)
         return count
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
@@ -1106,7 +1121,7 @@ class Client:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        selection = Selection(self, filter, prefix, timeout=timeout)
+        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
         check_filter(selection)
         count = delete_pages(self._sender, request, timeout_s)
         if not count:
@@ -1210,6 +1225,8 @@ class Client:
         response = self._sender.run(
             self._sender.core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout)
         )
+        if not response.existed:
+            explain_missing_index(self, name, timeout)
         return bool(response.existed)
 
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
@@ -1218,6 +1235,8 @@ class Client:
         response = self._sender.run(
             self._sender.core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout)
         )
+        if not response.existed:
+            explain_missing_index(self, name, timeout)
         pauses = iter(PAUSES_S)
         while wait and response.existed:
             index = index_after_pause(self._sender, name, pauses, timeout)

@@ -185,7 +185,8 @@ def patch_matches(
     """Reports keys without `key_prefix`, which is that of a view."""
     request = request_without_edits(filter, options, key_prefix)
     edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
-    Patch(b"", merge, **edits)._fill_edits(request.edits)
+    patch = Patch(b"", merge, **edits)
+    patch._fill_edits(request.edits)
     if not request.page_token:
-        check_patch_by_filter(selection_of(client, request.criteria, options.get("timeout")), merge)
+        check_patch_by_filter(selection_of(client, request.criteria, options.get("timeout")), patch)
     return MatchPatches(client=client, request=request, options=options, key_prefix=key_prefix).run()

@@ -7,15 +7,14 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
-from .field_warnings import check_filter, check_patch_by_filter, selection_of
+from .field_warnings import Selection, check_filter, check_patch_by_filter
 from .paging import delete_pages
-from .query_warnings import explain_order
+from .query_warnings import check_order_of_patch
 from .sender import Sender, sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .client import Client
 
 
 class Actions(Protocol):
@@ -44,8 +43,9 @@ class StoredActions:
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
 
-    def __init__(self, *, client: "Client", criteria: Criteria, timeout_s: float) -> None:
-        self._client = client
+    def __init__(self, *, selection: Selection, criteria: Criteria, timeout_s: float) -> None:
+        self._selection = selection
+        self._client = selection.client
         self._criteria = criteria
         self._timeout_s = timeout_s
 
@@ -64,7 +64,7 @@ class StoredActions:
         return bool(self._criteria.filter)
 
     def delete(self) -> int:
-        check_filter(selection_of(self._client, self._criteria, self._timeout_s))
+        check_filter(self._selection)
         return delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
@@ -77,11 +77,13 @@ class StoredActions:
     def patch_first(self, order_by: Sequence[str], changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by)
         edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
-        Patch(b"", changes, **edits)._fill_edits(request.edits)
+        patch = Patch(b"", changes, **edits)
+        patch._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        check_patch_by_filter(selection_of(self._client, self._criteria, timeout), changes)
-        explain_order(self._client, self._criteria.prefix, order_by)  # after the write, a warning could hide it
+        selection = self._selection._replace(timeout=timeout)
+        check_patch_by_filter(selection, patch)
+        check_order_of_patch(selection, request)
         record, warnings = self._sender.run(call)
         for message in warnings:
             from ..._internal.program_warnings import warn_after_write  # a program without warnings starts faster

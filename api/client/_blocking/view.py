@@ -53,11 +53,18 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .field_warnings import Selection, check_filter, check_patch_of_value, check_prefix, selection_of
+from .field_warnings import (
+    check_filter,
+    check_patch_of_value,
+    check_prefix,
+    has_negation,
+    index_selection,
+    selection_of,
+)
 from .iterators import Matches, Results
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import Query
-from .query_warnings import explain_no_entries, explain_no_matches
+from .query_warnings import explain_missing_index, explain_no_entries, explain_no_matches
 from .sender import sender_of
 from .watch import Watch
 
@@ -189,8 +196,9 @@ class View(Generic[Decoded]):
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value
 
-        check_patch_of_value(self.client, record.value, changes)
-        return patched_value(record.value, Patch(record.key, changes, **edits))
+        patch = Patch(record.key, changes, **edits)
+        check_patch_of_value(self.client, record.value, patch)
+        return patched_value(record.value, patch)
 
     def _in_shard(
         self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any
@@ -273,6 +281,8 @@ class View(Generic[Decoded]):
 
     def _has_index(self, name: str, timeout: Duration | None) -> bool:
         found = (index_listing(sender_of(self.client), timeout)).indexes.get(name)
+        if found is None:
+            explain_missing_index(self.client, name, timeout)
         return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -451,9 +461,8 @@ class View(Generic[Decoded]):
         self._check_filter(options)
         token = options.pop("page_token", None)
         matches = self.client.find(name, value, with_records=True, **options)
-        if options.get("filter") and matches._explain_none is not None:
-            selection = Selection(self.client, options["filter"], self.prefix or None, timeout=options.get("timeout"))
-            matches._after_empty_page(lambda: check_filter(selection))
+        if matches._explain_none is not None:
+            matches._explain_none = lambda: self._explain_none(name, value, options)
         return matches._within(self.prefix, token, self._match)
 
     def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
@@ -488,6 +497,8 @@ class View(Generic[Decoded]):
             count += page.count
         if not count:
             self._explain_none(name, value, options)
+        elif has_negation(options.get("filter")):
+            check_filter(index_selection(self.client, name, options, self.prefix))
         return count
 
     def count_by_value(
@@ -502,6 +513,8 @@ class View(Generic[Decoded]):
         if (first := self._first_count(request, options)) is not None:
             if not (counted := value_counts(self._counted_pages(first, request, options))):
                 self._explain_none(name, value, options)
+            elif has_negation(options.get("filter")):
+                check_filter(index_selection(self.client, name, options, self.prefix))
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
@@ -544,10 +557,10 @@ class View(Generic[Decoded]):
                     yield match
             page = matches._next_page()
 
-    def _explain_none(self, name: str, value: object, options: MatchOptions) -> None:
+    def _explain_none(self, name: str, value: object, options: MatchOptions | FindOptions) -> None:
         explain_no_matches(self.client, options.get("where"))
-        if not options.get("hash_tag"):
-            explain_no_entries(self.client, name, value, options.get("start"), options.get("end"))
+        selection = index_selection(self.client, name, options, self.prefix)
+        explain_no_entries(selection, name, value, options.get("start"), options.get("end"))
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
         """Patches the records of the view that match `filter`, like `Client.patch_matches`."""

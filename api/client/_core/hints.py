@@ -4,10 +4,12 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault, to_bytes
 from ..._internal.program_warnings import warn_program
+from ..._internal.values.paths import Path, names_of
 from ...errors import format_key
 from ..operations import AnyOf, Between
 
@@ -26,6 +28,8 @@ Suspicion: TypeAlias = Literal[
     "key type",
     "numeric text",
     "ordered text",
+    "patch order",
+    "patched field",
     "text order",
     "unique index",
 ]
@@ -49,6 +53,8 @@ SIMILARITY_MIN = 0.8
 """Of a mistyped name: one letter in five may be wrong."""
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
+_WORDS = re.compile(r"(?:[^\W\d]|[- ]){4,}")
+"""Short names differ by one letter on purpose, and names with digits or dots are usually data."""
 _WILDCARD = re.compile(rb"[/:][*%]\Z")
 _REPEATED_PREFIX = re.compile(rb"([A-Za-z_]{3,}[/:])\1")
 _UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
@@ -96,6 +102,17 @@ class Suspicions:
         subjects.add(subject)
         return True
 
+    def forget(self, kind: Suspicion, subject: Hashable) -> None:
+        """Makes the next caller look into the subject again."""
+        self._subjects[kind].discard(subject)
+
+    def take_patch(self, merge: Mapping[Any, object], edited: Iterable[object]) -> list[Path]:
+        """All paths of a patch if it is the first to use a name that could be misspelled, and otherwise none."""
+        paths = [*merged_paths(merge), *(names_of(each) for each in edited if isinstance(each, str))]
+        unseen = set(chain(*paths)) - self._subjects["patched field"]
+        taken = [name for name in sorted(unseen) if _WORDS.fullmatch(name) and self.take("patched field", name)]
+        return paths if taken else []
+
     def take_field(self, kind: Suspicion, prefix: bytes, field: Hashable) -> bool:
         """Like `take`, for a field of the records under a prefix."""
         if self._prefixes[kind, field] >= PREFIXES_MAX or not self.take(kind, (prefix, field)):
@@ -142,6 +159,19 @@ def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> 
             yield (*parents, name)
         elif isinstance(member, dict) and len(parents) < DEPTH_MAX:
             yield from dotted_names(member, (*parents, str(name)))
+
+
+def merged_paths(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """The paths of the fields that a merge patch sets or removes.
+
+    >>> list(merged_paths({"a": None, "b": {"c": 1}}))
+    [('a',), ('b', 'c')]
+    """
+    for name, member in merge.items():
+        if isinstance(member, dict) and member and len(parents) < DEPTH_MAX:
+            yield from merged_paths(member, (*parents, str(name)))
+        else:
+            yield (*parents, str(name))
 
 
 def hides_nested_field(document: object, path: tuple[str, ...]) -> bool:

@@ -50,7 +50,7 @@ class RecordSample:
     def field_mistakes(self, paths: Iterable[Path], named: Sequence[Path]) -> Iterator[str]:
         """`named` are all paths of the call. If it has both spellings of a field, both are meant."""
         for path in paths:
-            depth = next((depth for depth in range(len(path)) if not self.has(path[: depth + 1])), None)
+            depth = self._missing_depth(path)
             if depth is not None and (advice := self._advice(path[:depth], path[depth], named)):
                 yield f"no sampled record has the field {path_text(path)!r}: {advice}"
 
@@ -63,6 +63,24 @@ class RecordSample:
             problems = [_why_incomparable(each, values) for each in operands[path]]
             if all(problems):
                 yield f"in the sampled records, {path_text(path)!r} {problems[0]}"
+
+    def patch_mistakes(self, paths: Sequence[Path]) -> Iterator[str]:
+        """Patches often add fields, and names can be data. So the similar field must be in every sampled object."""
+        spelled = {each for path in paths for each in path}
+        for path in paths:
+            if (depth := self._missing_depth(path)) is None:
+                continue
+            objects = [set(each) for each in self._values(path[:depth]) if isinstance(each, dict)]
+            shared = set.intersection(*objects) if objects else set()
+            # A longer form, such as "emails" beside "email", is a likely new field.
+            name = path[depth]
+            meant = [each for each in shared - spelled if is_misspelling(name, each) and not name.startswith(each)]
+            if meant:
+                wrong, right = (path_text((*path[:depth], each)) for each in (name, min(meant)))
+                yield f"no sampled record has the patched field {wrong!r}: did you mean {right!r}?"
+
+    def _missing_depth(self, path: Path) -> int | None:
+        return next((depth for depth in range(len(path)) if not self.has(path[: depth + 1])), None)
 
     def _values(self, path: Path) -> list[Any]:
         return [it for each in self.documents for it in values_at(each, path) if not isinstance(it, NoValue)]

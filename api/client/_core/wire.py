@@ -258,6 +258,12 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
     return query
 
 
+class CheckedFilter(str):
+    """The text of a filter whose names and types a model has checked. Old records may lack its fields."""
+
+    __slots__ = ()
+
+
 def with_filter(request: Filtered, given: Filter | None) -> Filtered:
     """Adds a filter to a request whose match is complete. Raises InvalidRequest, as the node would."""
     if given is not None:

@@ -4,13 +4,14 @@ They are reported rather than adopted: a new unique index could fail on existing
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from inspect import getattr_static
 from typing import Any, NamedTuple
 
 from .model_indexes import CASELESS, Index
 from .model_paths import declaration_of
-from .models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields
+from .models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields, is_model, is_root_model
 
 UNIQUE = "unique constraint"
 INDEX = "index"
@@ -49,7 +50,7 @@ class Constraint(NamedTuple):
         if not self.fields:
             return f"the {self.kind}"
         names = ", ".join(map(repr, self.fields))
-        index = f"Index('by_{'_'.join(self.fields)}', {names}"
+        index = f"Index('by_{'_'.join(self.fields).replace('.', '_')}', {names}"
         remedy = {
             INDEX: f"add {index}) to __indexes__",
             UNIQUE: f"add {index}, unique=True) to __indexes__",
@@ -61,11 +62,36 @@ class Constraint(NamedTuple):
 @lru_cache(MODELS_CACHED_MAX)
 def ignored_constraints(model: Any) -> tuple[Constraint, ...]:
     """The constraints for which `__indexes__` has no equivalent."""
+    return _unmet(model, {*_of_model(model), *_of_nested_models(model)})
+
+
+def _of_model(model: Any) -> set[Constraint]:
     found = {*_of_table(model), *_of_settings(model)}
     if not hasattr(model, "__table__"):  # a table also has the constraints of its columns
         found.update(each for field in current_fields(model).values() for each in _of_field(field))
-    found -= {Constraint(INDEX, each.fields) for each in found if each.kind == UNIQUE}
-    indexes = getattr(model, "__indexes__", ())
+    return found - {Constraint(INDEX, each.fields) for each in found if each.kind == UNIQUE}
+
+
+def _of_nested_models(model: Any) -> Iterator[Constraint]:
+    """A nested model may also have its own collection, to which its key and its `__indexes__` apply."""
+    seen = {model}
+    waiting = [(model, "")]
+    for owner, prefix in waiting:
+        with suppress(NameError):  # it may refer to a class that is defined later
+            declared = _unmet(owner, _of_model(owner)) if owner is not model else ()
+            for kind, names in declared:
+                if kind != PRIMARY_KEY:
+                    label = kind if names else f"{kind} in {owner.__name__}"
+                    yield Constraint(label, tuple(prefix + each for each in names))
+            for field in current_fields(owner).values():
+                path = prefix if is_root_model(owner) else f"{prefix}{field.name}."
+                nested = [each for each in annotation_parts(field.annotation) if is_model(each) and each not in seen]
+                seen.update(nested)
+                waiting += [(each, path) for each in nested]
+
+
+def _unmet(model: Any, found: set[Constraint]) -> tuple[Constraint, ...]:
+    indexes = [each for each in _listed(getattr(model, "__indexes__", ())) if isinstance(each, Index)]
     return tuple(sorted(each for each in found if not any(map(each.is_met_by, indexes))))
 
 

@@ -20,6 +20,7 @@ from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
+from .._core.wire import CheckedFilter
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
 from .clock_gaps import warn_of_bound
@@ -124,7 +125,7 @@ class ModelFilter:
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
-        self.sent = None if given is None else text_of(self.written)
+        self.sent = None if given is None else CheckedFilter(text_of(self.written))
 
     def _of_filter(self, given: Mapping[str, Any], scope: IndexScope) -> Part:
         met, inner = scope.entered(given)
@@ -215,10 +216,10 @@ class ModelFilter:
         if (doubts := self.doubts) is None:
             return None
         if not doubts or self._counts_exactly:
-            return text_of(self.written), None
+            return CheckedFilter(text_of(self.written)), None
         certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
         fits = all(map(self._is_within_limits, (certain, doubtful)))
-        return (text_of(certain), text_of(doubtful)) if fits else None
+        return (CheckedFilter(text_of(certain)), CheckedFilter(text_of(doubtful))) if fits else None
 
     def among(self, filters: Sequence[Written]) -> str | None:
         """`sent` for the records that also match one of these. None if that is beyond the limits."""

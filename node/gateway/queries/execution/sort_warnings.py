@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from functools import reduce
 from operator import and_
 
-from .....api._internal.indexes.sort_orders import notation_advice
+from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
 from .....api._internal.wire.merge import NodeMatches
 from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ....statemachine.query_spec import Sorting
@@ -53,6 +53,6 @@ def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches], *, has_mod
         is_descending = sort.sorting.descending != (place in sort.sorting.inverted)
         advice = notation_advice(f"-{field.path}" if is_descending else field.path)
         if advice or not has_model:  # a model has checked the spelling, but any key of a dict is valid
-            problem = f"no matching record has the sort field {field.path!r}, so it does not affect the order"
+            problem = f"{ABSENT_SORT_FIELD} {field.path!r}, so it does not affect the order"
             warnings.append(f"{problem}: {advice or 'check its spelling'}")
     return warnings
