@@ -1,17 +1,22 @@
 """The fixtures that pytest finds wherever Ringhold is installed. See docs/guide/testing.md.
 
-Every run of pytest imports this module, so it loads nothing of Ringhold until a test asks for a fixture. It must
+Every run of pytest imports this module, so it does not load the client until a test asks for a fixture. It must
 also work with pytest 6, which lacks most of the types that the annotations name.
 """
 
 from __future__ import annotations
 
+import inspect
 import os
-from collections.abc import Generator, Iterator
-from contextlib import ExitStack, suppress
+import traceback
+import warnings
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from ..api._internal.redirects import REDIRECTS, Target
 
 if TYPE_CHECKING:
     from ..api.client import Client
@@ -30,28 +35,71 @@ class ClientRedirection:
     It lasts until a test without `ringhold_cluster` begins, so it covers wider fixtures and background threads too.
     """
 
-    cluster: LocalCluster | None = None
-    is_wanted = False
+    def __init__(self) -> None:
+        self.cluster: LocalCluster | None = None
+        self.is_wanted = False
+        self.shared_fixtures: set[str] = set()
+        """The fixtures of the tests that use `ringhold_cluster`."""
+        self.expects_stray_calls = False
+        """Whether calls that are not redirected are intended, as in a test without `ringhold_cluster`."""
+        self._first_stray_call: tuple[str, int, str] | None = None
+        self._target: Target | None = None
 
-    def update(self) -> None:
+    def update(self, *, is_wanted: bool) -> None:
+        self.is_wanted = is_wanted
         if self.cluster is None:
             return
-        from ..api.client._transport.redirects import REDIRECTS, Target
+        with suppress(ValueError):  # the cluster has stopped, so calls fail rather than reach the developer's cluster
+            self._target = Target(tuple(self.cluster.endpoints), getattr(self.cluster, "_replacements", 0))
+        REDIRECTS.point_at(self._target if is_wanted else None)
 
-        if not self.is_wanted:
-            REDIRECTS.point_at(None)
-            return
+    @contextmanager
+    def for_fixture(self) -> Iterator[None]:
+        """Also redirects child processes. It leaves `os.environ` alone, so that the fixture's own changes last."""
+        was_wanted = self.is_wanted
+        self.update(is_wanted=True)
+        assert self._target is not None, "the cluster has been running"
+        others = [name for name in os.environ if name.startswith(OTHER_CLUSTER)]
+        for name in others:
+            os.unsetenv(name)
+        os.putenv("RINGHOLD_ENDPOINTS", ",".join(self._target.endpoints))
         try:
-            endpoints = tuple(self.cluster.endpoints)
-        except ValueError:  # a project's own fixture has stopped this cluster, and is about to start the next
+            yield
+        finally:
+            os.unsetenv("RINGHOLD_ENDPOINTS")
+            for name in os.environ.keys() & {"RINGHOLD_ENDPOINTS", *others}:
+                os.putenv(name, os.environ[name])
+            self.update(is_wanted=was_wanted)
+
+    def note_call(self, endpoints: Sequence[str]) -> None:
+        if self.expects_stray_calls or self._first_stray_call is not None:
             return
-        REDIRECTS.point_at(Target(endpoints, getattr(self.cluster, "_replacements", 0)))
+        if self._target is not None and tuple(endpoints) == self._target.endpoints:
+            return
+        for frame, line in traceback.walk_stack(inspect.currentframe()):
+            if not frame.f_globals.get("__name__", "").startswith("ringhold."):
+                self._first_stray_call = frame.f_code.co_filename, line, ",".join(endpoints)
+                return
+
+    def warn_of_stray_calls(self, reason: str) -> None:
+        """Reports the first one. It never raises, because pytest would treat that as a failure of the plugin."""
+        call, self._first_stray_call = self._first_stray_call, None
+        self.expects_stray_calls = True
+        if call is None or not self.shared_fixtures:
+            return
+        filename, line, endpoints = call
+        message = f"this call went to {endpoints} instead of the test cluster, because {reason}"
+        try:
+            warnings.warn_explicit(message, UserWarning, filename, line)
+        except UserWarning as warning:
+            warnings.showwarning(warning, UserWarning, filename, line)
 
 
 REDIRECTION = ClientRedirection()
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    REDIRECTS.on_call = REDIRECTION.note_call  # this hook runs before any conftest.py is imported
     parser.addini("ringhold_nodes", "the number of nodes of the fixture ringhold_cluster", default="1")
     parser.addini("ringhold_keep_indexes", "also keep the indexes that tests declare", type="bool", default=False)
     # pytest rewrites the asserts of every module in a package with a plugin, which slows down importing the client. It
@@ -67,23 +115,54 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     names = getattr(item, "fixturenames", [])
     if SESSION_CLUSTER in names:
         names.sort(key=lambda name: name != SESSION_CLUSTER)
-    REDIRECTION.is_wanted = {"ringhold_cluster", SESSION_CLUSTER}.issubset(names)
-    REDIRECTION.update()
+    REDIRECTION.update(is_wanted=uses_cluster(names))
+
+
+def uses_cluster(fixture_names: Sequence[str]) -> bool:
+    return {"ringhold_cluster", SESSION_CLUSTER}.issubset(fixture_names)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Only now is it known whether any test needs the test cluster."""
+    for item in session.items:
+        if uses_cluster(names := getattr(item, "fixturenames", [])):
+            REDIRECTION.shared_fixtures.update(names)
+    REDIRECTION.warn_of_stray_calls("it ran at import: move it into a fixture or your application's startup")
 
 
 def pytest_unconfigure() -> None:
-    REDIRECTION.is_wanted = False
-    REDIRECTION.update()
+    REDIRECTION.update(is_wanted=False)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
     """Redirects the backends as soon as the cluster runs, also if a project has its own fixture of that name."""
-    outcome = yield
-    if fixturedef.argname == SESSION_CLUSTER and outcome.excinfo is None:
-        redirect_backends(outcome.get_result())
-        REDIRECTION.cluster = outcome.get_result()
-        REDIRECTION.update()
+    if fixturedef.argname == SESSION_CLUSTER:
+        outcome = yield
+        if outcome.excinfo is None:
+            redirect_backends(outcome.get_result())
+            REDIRECTION.cluster = outcome.get_result()
+            REDIRECTION.update(is_wanted=REDIRECTION.is_wanted)
+    elif fixturedef.scope == "function":
+        yield
+    else:
+        yield from set_up_wider_fixture(fixturedef)
+
+
+def set_up_wider_fixture(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
+    """A fixture that is set up in the test cluster is also torn down there, whichever test happens to run last."""
+    name = fixturedef.argname
+    if REDIRECTION.cluster is not None and (REDIRECTION.is_wanted or SESSION_CLUSTER in fixturedef.argnames):
+        teardown = ExitStack()
+        fixturedef.addfinalizer(teardown.close)  # finalizers run in reverse, so these two surround the fixture's own
+        with REDIRECTION.for_fixture():
+            yield
+        fixturedef.addfinalizer(lambda: teardown.enter_context(REDIRECTION.for_fixture()))
+        return
+    # The test that needs it first uses the developer's cluster on purpose, and may need the fixture's records there.
+    REDIRECTION.expects_stray_calls = name not in REDIRECTION.shared_fixtures
+    yield
+    REDIRECTION.warn_of_stray_calls(f"{name!r} was set up before `ringhold_cluster`: let it use `{SESSION_CLUSTER}`")
 
 
 @pytest.fixture(scope="session")
@@ -104,7 +183,7 @@ def ringhold_session_cluster(
 def _ringhold_test(request: pytest.FixtureRequest) -> Iterator[ExitStack]:
     """Surrounds a project's autouse fixtures, which need the environment too, and ends after their patches."""
     with pytest.MonkeyPatch.context() as patch, ExitStack() as cleanup:
-        if {"ringhold_cluster", SESSION_CLUSTER}.issubset(request.fixturenames):
+        if uses_cluster(request.fixturenames):
             redirect_clients(request.getfixturevalue(SESSION_CLUSTER), patch)
         yield cleanup
 
@@ -137,11 +216,8 @@ def ringhold_client(ringhold_cluster: LocalCluster) -> Iterator[Client]:
 
 
 def redirect_clients(cluster: LocalCluster, patch: pytest.MonkeyPatch) -> None:
-    from ..api.client._transport.redirects import REDIRECTS
-
     REDIRECTION.cluster = cluster
-    REDIRECTION.is_wanted = True
-    REDIRECTION.update()
+    REDIRECTION.update(is_wanted=True)
     patch.setattr(REDIRECTS, "trusts_environment", True)
     for name in [name for name in os.environ if name.startswith(OTHER_CLUSTER)]:
         patch.delenv(name)

@@ -72,7 +72,7 @@ def test_it(ringhold_cluster, turn):
 """
 
 WITH_MODULE_CLIENTS = """
-import asyncio, dataclasses, os, pytest
+import asyncio, dataclasses, os, pytest, subprocess
 from ringhold import AsyncClient, Client, Index
 
 @dataclasses.dataclass
@@ -86,6 +86,7 @@ shows, view, admin = connected.collection(Show, prefix="show/"), unused.namespac
 connected.set("own/n", "100")
 assert asyncio.run(asynchronous.exists("own/n"))
 closed.close()
+watch = connected.watch("own/n", with_present=True)
 
 @pytest.fixture(scope="module")
 def wider():
@@ -93,8 +94,31 @@ def wider():
     with Client() as client:
         assert not client.exists("own/n")
         yield client
+    connected.delete_range(prefix="")  # after a test without the fixture
 
-def test_redirected(wider, ringhold_client):
+def inherited_endpoints():
+    return subprocess.check_output(["printenv", "RINGHOLD_ENDPOINTS"], text=True).strip()
+
+@pytest.fixture(scope="module")
+def seeded(ringhold_session_cluster):
+    assert inherited_endpoints() == ringhold_session_cluster.endpoints[0]
+    connected.set("seed", "1")
+
+@pytest.fixture(scope="module")
+def shared():
+    return connected.get("own/n")
+
+@pytest.fixture(scope="module")
+def unshared():
+    return connected.get("own/n")
+
+def test_before_the_fixture(seeded, shared, unshared):
+    assert connected.get("own/n") == shared == unshared
+    assert inherited_endpoints() == os.environ["RINGHOLD_ENDPOINTS"]
+
+def test_redirected(wider, shared, ringhold_client):
+    with pytest.raises(ValueError, match="created before the test"):
+        watch.poll()
     numbers = [each.increment("own/n") for each in (connected, by_url, wider, ringhold_client)]
     assert [*numbers, view.increment("n"), asyncio.run(asynchronous.increment("own/n"))] == [1, 2, 3, 4, 5, 6]
     shows.set("a", Show("Faust"))
@@ -115,6 +139,7 @@ def test_with_a_cleared_environment(ringhold_cluster, monkeypatch):
         assert ringhold_cluster.endpoints[0] in repr(client)
 
 def test_without_the_fixture():
+    assert watch.poll().record.value == b"100"
     assert connected.get("own/n").value == b"100"
     assert admin.topology().cluster_id == explicit.admin.topology().cluster_id
 """
@@ -146,7 +171,9 @@ def test_the_fixtures(pytester, monkeypatch):
 def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_client):
     """Our own fixture stands for that cluster. The FastAPI recipe also has a module-level client."""
     pytester.makepyfile(app=FASTAPI_APP, test_app=FASTAPI_TESTS, test_clients=WITH_MODULE_CLIENTS)
-    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=6)
+    result = pytester.runpytest_subprocess(*PLUGIN)
+    result.assert_outcomes(passed=7, warnings=2)
+    result.stdout.fnmatch_lines(["*test_clients.py:12:*it ran at import*", "*'shared' was set up before*"])
     assert [(each.key, each.value) for each in ringhold_client.scan()] == [(b"own/n", b"100")]
     assert ringhold_client.list_indexes() == []
 

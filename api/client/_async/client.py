@@ -21,6 +21,7 @@ from ..._internal.arguments import (
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue
 from ..._internal.indexes.selections import requested_definition
+from ..._internal.redirects import REDIRECTS
 from ...errors import (
     InDoubt,
     KeyNotFound,
@@ -61,7 +62,6 @@ from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
 from .._core.wire import WatchedValue
 from .._transport.channels import now_s
 from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
-from .._transport.redirects import REDIRECTS
 from .._transport.tls import Tls
 from ..operations import (
     Bounds,
@@ -1285,11 +1285,12 @@ class AsyncClient:
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
         await check_watch(self, request)
         has_present = check_bool("with_present", with_present) and not token
-        sender = self._sender  # the watch stays with it if a test redirects the client
+        sender = self._sender  # the watch's position is valid only in this sender's cluster
         watch = await AsyncWatch[bytes](
             request=request,
             token=token or b"",
             connections=sender.connections,
+            check_readable=sender.check_not_suspended,
             run_stream=lambda: sender.run(sender.core.watch_stream(sender.connections.watches)),
             timeout_s=self._sender.core.call_timeout_s(timeout),
             outlasts_failures=timeout is None,

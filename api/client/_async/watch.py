@@ -38,6 +38,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         request: WatchRequest,
         token: bytes,
         connections: AsyncConnections,
+        check_readable: Callable[[], None],
         run_stream: Callable[[], Awaitable[None]],
         timeout_s: float,
         outlasts_failures: bool,
@@ -45,6 +46,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         self._signal = AsyncSignal()
         self._state = WatchState(request, self._signal.set, token, token)
         self._connections = connections
+        self._check_readable = check_readable
         self._run_stream = run_stream
         self._timeout_s = timeout_s
         self._outlasts_failures = outlasts_failures
@@ -119,6 +121,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         raise StopAsyncIteration
 
     async def _read(self, deadline: float, timeout_s: float) -> Change[Value, Key] | None:
+        self._check_readable()
         while found := await self._next_present() or await self._next_change(deadline, timeout_s):
             if (change := self._convert(found)) is not None:
                 return change
@@ -155,6 +158,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
             request=self._state.request,
             token=token,
             connections=self._connections,
+            check_readable=self._check_readable,
             run_stream=self._run_stream,
             timeout_s=self._timeout_s,
             outlasts_failures=False,
@@ -167,6 +171,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
                 await self._wait(deadline, timeout_s)
             if state.is_closed or not state.unread:
                 return None
+            self._check_readable()  # a test may have begun while the reader was waiting
             change = change_of(state.unread.popleft())
             if self._present is None or not self._present.include(change):
                 return change

@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..._internal.arguments import Duration
+from ..._internal.redirects import Target
 from ...errors import RingholdError
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore, find_tracer
@@ -15,7 +16,6 @@ from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
 from .._core.outside_calls import note_batch, note_batch_results
 from .._core.retry_groups import OperationResult
-from .._transport.redirects import Target
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import Operation
@@ -65,6 +65,7 @@ class Sender:
             config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self.lease: NodeLease | None = None
+        self.on_call: Callable[[Sequence[str]], None] | None = None
         self._is_closed = False
         self._is_suspended = False
         self._target: Target | None = None
@@ -117,6 +118,16 @@ class Sender:
         sender._original = original
         return sender
 
+    def check_not_suspended(self) -> None:
+        """Raises ValueError while a test has redirected the client to another sender."""
+        if self._is_suspended:
+            raise ValueError(SUSPENDED)
+
+    def _check_call_under_pytest(self) -> None:
+        self.check_not_suspended()
+        if self.on_call is not None:
+            self.on_call(self.core.endpoints)
+
     def bulk_read(self, request: Any, timeout: Duration | None) -> Any:
         """Sends a request that any node can answer and that is safe to repeat, and returns the response."""
         return self.run(self.core.bulk_read(request, timeout))
@@ -150,8 +161,8 @@ class Sender:
         if self._tracer is not None and self._tracer.needs_span(call):
             with self._tracer.span_of(call) as traced:
                 return self.run(traced)
-        if self._is_suspended:
-            raise ValueError(SUSPENDED)
+        if self._is_suspended or self.on_call is not None:
+            self._check_call_under_pytest()
         connections = self.connections
         if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
             return run_in_flow(connections.traffic, call, self.run)

@@ -39,6 +39,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
         request: WatchRequest,
         token: bytes,
         connections: BlockingConnections,
+        check_readable: Callable[[], None],
         run_stream: Callable[[], None],
         timeout_s: float,
         outlasts_failures: bool,
@@ -46,6 +47,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
         self._signal = BlockingSignal()
         self._state = WatchState(request, self._signal.set, token, token)
         self._connections = connections
+        self._check_readable = check_readable
         self._run_stream = run_stream
         self._timeout_s = timeout_s
         self._outlasts_failures = outlasts_failures
@@ -120,6 +122,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
         raise StopIteration
 
     def _read(self, deadline: float, timeout_s: float) -> Change[Value, Key] | None:
+        self._check_readable()
         while found := self._next_present() or self._next_change(deadline, timeout_s):
             if (change := self._convert(found)) is not None:
                 return change
@@ -156,6 +159,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
             request=self._state.request,
             token=token,
             connections=self._connections,
+            check_readable=self._check_readable,
             run_stream=self._run_stream,
             timeout_s=self._timeout_s,
             outlasts_failures=False,
@@ -168,6 +172,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
                 self._wait(deadline, timeout_s)
             if state.is_closed or not state.unread:
                 return None
+            self._check_readable()  # a test may have begun while the reader was waiting
             change = change_of(state.unread.popleft())
             if self._present is None or not self._present.include(change):
                 return change

@@ -1,6 +1,8 @@
 """Lets the pytest plugin send all clients without explicit endpoints to its cluster. See docs/guide/testing.md."""
+# ruff: noqa: SLF001 (it is a part of the client, but the plugin must import it without loading that package)
 
 import os
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -22,9 +24,12 @@ class Redirects:
         self._target: Target | None = None
         self.trusts_environment = False
         """True once the plugin has set the variables for a test, which may then change them on purpose."""
+        self.on_call: Callable[[Sequence[str]], None] | None = None
+        """Under pytest, it gets the endpoints of each call that is not redirected."""
 
     def add(self, client: Any) -> None:
         self._clients[id(client)] = client
+        client._sender.on_call = self.on_call
         if self._target is None:
             return
         # A test that only clears the variables has not chosen the default address, which is the developer's cluster.
