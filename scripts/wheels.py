@@ -19,7 +19,7 @@ PLATFORMS = (
     "aarch64-apple-darwin",
     "x86_64-pc-windows-msvc",
 )
-"""See "Supported platforms" in docs/reference/python.md."""
+"""See "Supported platforms" in docs/reference/python.md. On musl, protobuf's pure-Python wheel is sufficient."""
 MACOS_VERSION = "14.0"
 PYTHON_VERSIONS = ("3.11", "3.14")
 """The oldest and the newest."""

@@ -491,7 +491,7 @@ def test_imported_distributions_are_required() -> None:
 INTERNALS = {
     "api/cli/program.py": "typer",
     "integrations/celery/backend.py": "celery",
-    "node/process/startup.py": "protobuf",
+    "node/process/pure_protobuf.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
     "node/storage/rocksdb/table_writer.py": "rocksdict",
     "node/storage/rocksdb/views.py": "rocksdict",
@@ -504,6 +504,7 @@ EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py"}
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",
+    "api/_internal/redirects.py",
     "api/backup/restore_plans.py",
     "api/backup/restoring.py",
     "api/bulk/export_pages.py",

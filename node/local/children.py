@@ -29,7 +29,7 @@ LOG_LINES_SHOWN = 20
 NEEDS_POSIX = "nodes need Linux or macOS. On Windows, use WSL"
 
 PARENT_VARIABLES = ("RINGHOLD_", "PYTHONOPTIMIZE", "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION")
-"""Prefixes of environment variables that would misconfigure a node, or keep it from starting."""
+"""Prefixes of environment variables that would misconfigure a node, slow it down or keep it from starting."""
 
 
 @dataclass(frozen=True, slots=True)

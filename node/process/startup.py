@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from google.protobuf.internal import api_implementation
-
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.topology import FEATURE_LEVEL
 from ..config import NodeConfig
@@ -35,6 +33,7 @@ from ..storage.sequenced import SequencedEngine
 from ..tls.credentials import TlsFiles
 from ..tls.errors import CertificateError
 from ..tls.node_tls import NodeTls
+from . import pure_protobuf
 
 STARTUP_ERRORS = (
     AddressUnavailable,
@@ -64,6 +63,9 @@ class OpenedFolder:
 def prepare_process() -> None:
     """Set what the whole process needs. Raises as `check_interpreter`."""
     check_interpreter()
+    if pure_protobuf.is_pure_python():
+        get_logger("node").warning("protobuf_not_compiled", reason=f"{pure_protobuf.PROBLEM}. {pure_protobuf.REMEDY}")
+        pure_protobuf.unify_decode_errors()
     os.umask(0o077)  # for the files of the storage engine
     limit_descriptors()
     limit_arenas()
@@ -74,12 +76,6 @@ def check_interpreter() -> None:
     if not __debug__:
         raise StartupError(
             "Python runs with -O or PYTHONOPTIMIZE, which removes checks that protect the data: start it without"
-        )
-    if api_implementation.Type() != "upb":
-        raise StartupError(
-            "protobuf runs without its compiled part (upb), which all nodes need to encode commands alike. Unset "
-            "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION. On musl (Alpine), which has no such wheel, use an image with "
-            "glibc, or compile it: pip install --force-reinstall --no-binary protobuf protobuf"
         )
 
 

@@ -8,12 +8,16 @@ import subprocess
 import sys
 from pathlib import Path
 
+import grpc
 import pytest
 import support.nodes
 from support.nodes import NodeProcess
 from support.ports import free_ports
 
 from ringhold import Client
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
+from ringhold.node.server.methods import KV
+from ringhold.testing import LocalCluster
 
 pytestmark = pytest.mark.long
 
@@ -109,14 +113,50 @@ def test_the_commands_of_nodes_say_where_they_run(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.exhaustive
-def test_a_node_says_what_it_lacks_on_musl(tmp_path: Path) -> None:
-    """The message has the remedy."""
-    grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
-    done = python("musl", tmp_path, "-m", "ringhold", "serve", "--data-dir", "d", "--grpc", grpc, "--http", http)
-    assert done.returncode == 1
-    assert "--no-binary protobuf" in done.stderr
-    assert "internal error" not in done.stderr
+STORED_MESSAGES = """
+from google.protobuf.message_factory import GetMessageClass
+from ringhold.api.proto.ringhold.storage.v1 import records_pb2
+
+def fill(message, number):
+    for field in reversed(message.DESCRIPTOR.fields):
+        member = getattr(message, field.name)
+        if field.message_type:
+            assert not field.message_type.GetOptions().map_entry, field.full_name
+            fill(member.add() if field.is_repeated else member, number)
+            continue
+        others = {field.TYPE_STRING: "ä" * number, field.TYPE_BYTES: bytes(number), field.TYPE_BOOL: bool(number)}
+        value = others.get(field.type, number)
+        member.extend([value, value]) if field.is_repeated else setattr(message, field.name, value)
+    return message
+
+for module in [records_pb2]:
+    for name, descriptor in sorted(module.DESCRIPTOR.message_types_by_name.items()):
+        kind = GetMessageClass(descriptor)
+        for encoded in (fill(kind(), number).SerializeToString() for number in (0, 200)):
+            print(name, encoded.hex(), kind.FromString(encoded * 2).SerializeToString().hex())
+"""
+
+
+def test_stored_messages_have_the_same_bytes_on_musl(tmp_path: Path) -> None:
+    """Otherwise, the replicas of a cluster with both kinds of node would differ."""
+    compiled = subprocess.check_output([sys.executable, "-c", STORED_MESSAGES], cwd=tmp_path, text=True)
+    assert "GroupState" in compiled
+    assert python("musl", tmp_path, "-c", STORED_MESSAGES).stdout == compiled
+
+
+def test_a_node_works_on_musl(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It warns with the remedy, and rejects invalid UTF-8 as other nodes do."""
+    monkeypatch.setattr("ringhold.node.local.children.PARENT_VARIABLES", ("RINGHOLD_",))
+    for name, value in MUSL.items():
+        monkeypatch.setenv(name, value)
+    with LocalCluster() as cluster, cluster.client(timeout=60) as client:
+        client.create_index("by_city", fields=["city"], unique=True)
+        client.set("a", '{"city": "Rome"}')
+        assert [each.key for each in client.query({"city": "Rome"})] == [b"a"]
+        malformed = GetByIndexRequest(index="name").SerializeToString().replace(b"name", b"\xff" * 4)
+        with grpc.insecure_channel(cluster.endpoints[0]) as channel, pytest.raises(grpc.RpcError, match="not a valid"):
+            channel.unary_unary(f"/{KV}/GetByIndex")(malformed, timeout=60)
+        assert "--no-binary protobuf" in cluster.log("node-1")
 
 
 @pytest.mark.exhaustive

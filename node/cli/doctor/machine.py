@@ -20,6 +20,7 @@ from ...config import NodeConfig
 from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
 from ...datadir.disk_space import reserve_in_bytes
 from ...datadir.folder import read_identity
+from ...process import pure_protobuf
 from ...process.division import (
     DivisionRefused,
     count_processes,
@@ -61,6 +62,8 @@ def check_versions(config: NodeConfig) -> Iterator[Finding]:
         return
     if config.engine == "rocksdb" and find_spec("rocksdict") is None:
         yield Finding("failure", "versions", "RocksDB is not installed", "Run: pip install 'ringhold[rocksdb]'")
+    elif pure_protobuf.is_pure_python():
+        yield Finding("warning", "versions", pure_protobuf.PROBLEM, pure_protobuf.REMEDY)
     else:
         yield Finding("ok", "versions", f"Ringhold {__version__}, Python {platform.python_version()}, {config.engine}")
 
