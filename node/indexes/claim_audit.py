@@ -5,7 +5,7 @@ protected, and two records may have it. See docs/internals/transactions.md.
 """
 
 from collections.abc import AsyncGenerator, Iterator, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, closing, suppress
 from typing import NamedTuple
 
 from ...api.errors import RingholdError
@@ -14,7 +14,7 @@ from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..runtime.slices import Slice
 from ..scrub.progress import unread
-from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
+from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
 from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
@@ -97,12 +97,17 @@ class ClaimAudit:
         return [each.stored_name for each in outline.definitions_in((READY,)) if each.unique]
 
     async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep, None]:
-        while rows := self._context.engine.scan(start, part.bounds.end, limit=ENTRIES_MAX):
-            stored_keys = dict(held_entries([stored_key for stored_key, _ in rows]))
+        end = part.bounds.end
+        while page := self._page(start, end):
+            stored_keys = dict(held_entries(page))
             doubtful = await self.lookup.doubtful(list(stored_keys), self._deadline())
             findings = await self._examine(part, {each: stored_keys[each] for each in doubtful}) if doubtful else []
-            start = rows[-1][0] + b"\x00"
-            yield ScrubStep(len(rows), size_of(rows), findings, Bounds(start, part.bounds.end))
+            start = page[-1] + b"\x00"
+            yield ScrubStep(len(page), sum(map(len, page)), findings, Bounds(start, end))
+
+    def _page(self, start: bytes, end: bytes) -> list[bytes]:
+        with closing(self._context.engine.snapshot()) as view:
+            return view.scan_keys([(start, end)], limit=ENTRIES_MAX)[0]
 
     async def _examine(self, part: IndexPart, suspects: dict[HeldEntry, bytes]) -> list[ScrubFinding]:
         """Lock the claims and the records, which shows what is true, and correct the claims. Raises RingholdError."""

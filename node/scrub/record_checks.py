@@ -1,16 +1,20 @@
 """Verifies each record by itself: its checksum, its format, and the entries that its value must give (P15)."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import groupby
+from struct import Struct
+from struct import error as struct_error
 
 from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
-from ...api._internal.slicing import WORK_PER_SLICE, Sliced
+from ...api._internal.indexes.index_derivation import Deriver, NotIndexable, ValueDeriver, deriver_of
+from ...api._internal.slicing import Sliced, per_slice
 from ..statemachine.catalog import DROPPING, Outline
 from ..statemachine.cost import decoding_work
 from ..statemachine.encoding import (
     DERIVED,
     EXPIRING_ROW,
+    NO_INDEXES,
     NUMBER_BYTES,
     ROW,
     ROW_HEAD_BYTES,
@@ -20,68 +24,107 @@ from ..statemachine.encoding import (
     decode_row,
     encode_derived,
     is_valid_content,
+    with_derived,
 )
-from ..statemachine.sizes import ENTRIES_AT
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksums
 from ..storage.engine import Row
 from ..storage.keyspace import PREFIX_BYTES
 from .steps import DamagedPart, ScrubFinding, abbreviate, parse
-from .sweep import entries_end
+
+FIELD_WORK = 128
+"""Of deriving one field together with the same field of other records."""
 
 _TRAILER_BYTES = {ROW: 0, EXPIRING_ROW: NUMBER_BYTES}
+_HEAD = Struct(">c16xI")
+"""The kind of a row, and the size of its entries."""
 
 
 def check_records(catalog: Outline | None, rows: Sequence[Row]) -> Sliced[list[ScrubFinding]]:
     """`catalog` comes from the same view as the rows. It is None if it is damaged."""
-    findings = []
-    deriver = catalog.deriver if catalog is not None and have_valid_checksums(rows) else None
-    work = 0
-    for stored_key, stored in rows:
-        if work >= WORK_PER_SLICE:
-            yield work
-            work = 0
-        key = stored_key[PREFIX_BYTES:]
-        trailer_bytes = _TRAILER_BYTES.get(stored[HEADER_BYTES : HEADER_BYTES + 1])
-        start = entries_end(stored)
-        expected = None
+    unusual: list[tuple[Row, bytes | None]]
+    if catalog is None or (parts := split_records(rows)) is None:
+        unusual = [(row, None) for row in rows]
+    else:
         # Most records have exactly the entries that a write would derive now, and need not be taken apart.
-        if deriver is not None and trailer_bytes is not None and start + trailer_bytes <= len(stored):
-            value = stored[start : len(stored) - trailer_bytes]
-            indexes = deriver.on_key(key)
-            work += indexes.direct.work + len(stored)
-            expected = indexes.direct.entries(value)
-            if expected is None:
-                with suppress(NotIndexable):  # `check_derived` tells whether that index must have the record
-                    expected = yield from indexes.entries_sliced(value)
-            if expected is not None and has_entries(stored[ENTRIES_AT:start], encode_derived(expected)):
-                continue
-        if problem := (yield from record_problem(catalog, key, stored, expected)):
+        entries, values = parts
+        expected = yield from derive_all(catalog.deriver, [key[PREFIX_BYTES:] for key, _ in rows], values)
+        unusual = [
+            (row, derived)
+            for row, found, derived in zip(rows, entries, expected, strict=True)
+            if derived is None or not (found == derived or follows_explicit(found, derived))
+        ]
+    findings = []
+    for (stored_key, stored), derived in unusual:
+        if problem := (yield from record_problem(catalog, stored_key[PREFIX_BYTES:], stored, derived)):
             findings.append(ScrubFinding(DamagedPart.ROWS, problem, stored_key))
     return findings
 
 
-def have_valid_checksums(rows: Sequence[Row]) -> bool:
+def split_records(rows: Sequence[Row]) -> tuple[list[bytes], list[bytes]] | None:
+    """The encoded entries and the values. None if any checksum or header is wrong."""
+    entries, values, first = [], [], _HEAD.size
     try:
-        verify_checksums([stored for _, stored in rows])
-    except Damaged:
-        return False
-    return True
+        for payload in verify_checksums([stored for _, stored in rows]):
+            kind, size = _HEAD.unpack_from(payload)
+            start = first + size
+            end = len(payload) - _TRAILER_BYTES[kind]
+            if start > end:
+                return None
+            entries.append(payload[first:start])
+            values.append(payload[start:end])
+    except (Damaged, struct_error, KeyError):
+        return None
+    return entries, values
 
 
-def has_entries(stored_entries: bytes, derived: bytes) -> bool:
+def derive_all(deriver: Deriver, keys: Sequence[bytes], values: Sequence[bytes]) -> Sliced[list[bytes | None]]:
+    """The encoded entries that a write would give each record; None where it would be refused."""
+    derived: list[bytes | None] = []
+    for indexes, run in groupby(map(deriver.on_key, keys)):
+        end = len(derived) + len(list(run))
+        count = per_slice(FIELD_WORK * max(1, indexes.direct.field_count))
+        for start in range(len(derived), end, count):
+            some = values[start : min(start + count, end)]
+            columns = indexes.direct.columns(some)
+            if columns is None:
+                derived += yield from derive_each(indexes, some)
+            else:
+                derived += encode_columns(columns, len(some))
+                yield len(some) * indexes.direct.work
+    return derived
+
+
+def derive_each(indexes: ValueDeriver, values: Sequence[bytes]) -> Sliced[list[bytes | None]]:
+    derived: list[bytes | None] = []
+    for value in values:
+        entries = indexes.direct.entries(value)
+        if entries is None:
+            with suppress(NotIndexable):  # `check_derived` tells whether that index must have the record
+                entries = yield from indexes.entries_sliced(value)
+        derived.append(None if entries is None else encode_derived(entries))
+        yield indexes.direct.work + len(value)
+    return derived
+
+
+def encode_columns(columns: Mapping[str, Sequence[bytes | None]], count: int) -> list[bytes]:
+    """`encode_derived` for each of `count` records."""
+    parts = [[b""] * count]
+    for name, values in columns.items():
+        encoded = {value: b"" if value is None else encode_derived([(name, value)]) for value in set(values)}
+        parts.append([encoded[value] for value in values])
+    return list(map(b"".join, zip(*parts, strict=True)))
+
+
+def follows_explicit(stored_entries: bytes, derived: bytes) -> bool:
     """Whether a row has these derived entries, and before them only valid explicit ones."""
-    if stored_entries == derived:
-        return True
     if not stored_entries.endswith(derived):
         return False
     explicit = stored_entries.removesuffix(derived)
     return is_valid_content(len(explicit).to_bytes(SIZE_BYTES) + explicit)
 
 
-def record_problem(
-    catalog: Outline | None, key: bytes, stored: bytes, expected: Sequence[IndexEntry] | None
-) -> Sliced[str]:
+def record_problem(catalog: Outline | None, key: bytes, stored: bytes, expected: bytes | None) -> Sliced[str]:
     """Empty if the record is intact. `expected` is what a write would derive, if that is known."""
     record = parse(stored, decode_record)
     yield decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :])
@@ -98,7 +141,7 @@ def decode_record(row: bytes) -> tuple[bytes, list[IndexEntry]]:
 
 
 def check_derived(
-    catalog: Outline, key: bytes, value: bytes, derived: Sequence[IndexEntry], expected: Sequence[IndexEntry] | None
+    catalog: Outline, key: bytes, value: bytes, derived: Sequence[IndexEntry], expected: bytes | None
 ) -> Sliced[str]:
     """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
     by_name: dict[str, set[IndexEntry]] = {}
@@ -106,7 +149,8 @@ def check_derived(
         by_name.setdefault(entry[0], set()).add(entry)
     names = list(dict.fromkeys([*by_name, *catalog.ready_names.on_key(key)]))
     if expected is not None:
-        differing = {name for name, _ in set(derived).symmetric_difference(expected)}
+        wanted = decode_indexes(with_derived(NO_INDEXES, expected), DERIVED)
+        differing = {name for name, _ in set(derived).symmetric_difference(wanted)}
         names = [name for name in names if name in differing]
     for name in names:
         position = catalog.declared.get(name)

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from ...api._internal.slicing import Sliced
 from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupState
 from ..statemachine.catalog import Outline, decode_catalog, load_copy
@@ -12,7 +14,7 @@ from ..statemachine.history import decode_change
 from ..statemachine.index_rows import decode_postponed
 from ..statemachine.instants import decode_preserved
 from ..statemachine.parts import decode_decision, decode_part
-from ..storage.checksums import Damaged, decode_message
+from ..storage.checksums import Damaged, decode_message, verify_checksums
 from ..storage.engine import EngineView, Row
 from ..storage.keyspace import PREFIX_BYTES, Kind, dedupe_key, group_of, state_key
 from .steps import DamagedPart, Decode, ScrubFinding, ScrubStep, check_single, parse
@@ -43,12 +45,23 @@ COUNTERS = {
 
 
 def check_contents(kind: Kind, rows: Sequence[Row]) -> Sliced[list[ScrubFinding]]:
+    if kind is Kind.CLAIM and are_valid_claims(rows):
+        return []
     findings = []
     for stored_key, stored in rows:
         if problem := content_problem(kind, stored_key, stored):
             findings.append(ScrubFinding(DamagedPart.ROWS, problem, stored_key))
         yield ROW_WORK + checking_work(stored, has_patches=False)
     return findings
+
+
+def are_valid_claims(rows: Sequence[Row]) -> bool:
+    """Claims can be as numerous as records, so they are verified together first."""
+    try:
+        list(map(Claim.FromString, verify_checksums([stored for _, stored in rows])))
+    except (Damaged, DecodeError):
+        return False
+    return True
 
 
 def content_problem(kind: Kind, stored_key: bytes, stored: bytes) -> str:

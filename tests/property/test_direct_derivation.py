@@ -35,6 +35,21 @@ def test_usual_indexes_of_typed_collections_are_derived_directly(fields: str) ->
     assert deriver.on_key(b"k").direct.entries(value) == deriver.entries(b"k", value) != []
 
 
+@pytest.mark.parametrize("seeds", [25, pytest.param(2_000, marks=pytest.mark.exhaustive)])
+def test_columns_equal_the_general_entries(seeds: int) -> None:
+    compared = 0
+    for rng in map(Random, range(seeds)):
+        deriver = Deriver([random_definition(rng, f"i{number}") for number in range(rng.randint(1, 2))])
+        direct = deriver.on_key(b"k").direct
+        values = [value for _ in range(15) if direct.columns([value := random_record(rng)]) is not None]
+        columns = direct.columns(values) if values else {}
+        for position, value in enumerate(values):
+            entries = [(name, column[position]) for name, column in columns.items() if column[position] is not None]
+            assert entries == deriver.entries(b"k", value), value
+            compared += len(entries)
+    assert compared > seeds // 5
+
+
 def test_largest_ordinary_record_is_within_the_first_limits() -> None:
     """The direct path does not check the limits of the rules, so its own must be lower."""
     deriver = Deriver([IndexDefinition.parse("i" * NAME_BYTES_MAX, b"", ["a", "b"], rules=FIRST_RULES)])

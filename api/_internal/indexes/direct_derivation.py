@@ -53,6 +53,9 @@ class DirectDeriver:
         self._read = outermost.read
         self._indexes = [_DirectIndex(paths) for paths in indexes]
         self._filters = filters
+        fields = [field for paths in indexes for field in paths.definition.fields]
+        self.field_count = len(fields)
+        self._has_columns = not filters and all(len(field.steps) == 1 for field in fields)
 
     def entries(self, value: bytes) -> list[tuple[str, bytes]] | None:
         """As `Deriver.entries`. None if the record is not ordinary, which includes all that an index refuses."""
@@ -69,6 +72,23 @@ class DirectDeriver:
         except (_NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError):
             return None
         return entries
+
+    def columns(self, values: Sequence[bytes]) -> dict[str, list[bytes | None]] | None:
+        """`entries` for many records at a lower cost: by index, each record's entry, or None if it has none.
+
+        None unless all indexed fields are short top-level scalars, and no index is partial.
+        """
+        if not self._indexes:
+            return {}
+        if not self._has_columns or max(map(len, values)) > RECORD_BYTES_MAX or any(map(is_too_deep, values)):
+            return None
+        if {value[:1] for value in values} != {b"{"}:
+            return None
+        try:
+            members = [self._read(value if value.isascii() else value.decode()) for value in values]
+            return dict([index.column(members) for index in self._indexes])
+        except (_NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError):
+            return None
 
     def _indexes_that_have(self, value: bytes) -> list["_DirectIndex"]:
         if len(self._filters) > FILTERS_MAX:
@@ -126,6 +146,26 @@ class _DirectIndex:
                 if len(value) > ENTRY_BYTES_MAX:
                     raise _NotOrdinary
                 entries.append((self._name, value))
+
+    def column(self, records: Sequence[Sequence[Raw]]) -> tuple[str, list[bytes | None]]:
+        """The name, and the entry of each record. Equal texts are encoded once. Raises as `add_entries`."""
+        by_field = []
+        for field, position, first, _ in self._fields:
+            texts = [
+                first.text_in(each) if each[position] is MISSING_MEMBER else bytes(each[position]) for each in records
+            ]
+            distinct = set(texts)
+            if max(map(len, distinct)) > SHORT_TEXT_BYTES or _ARRAY in [text[0] for text in distinct]:
+                raise _NotOrdinary
+            encoded = {text: encode_field(text, field, self._rules) for text in distinct}
+            by_field.append([encoded[text] for text in texts])
+        values = by_field[0]
+        if not self._is_plain:
+            rows = zip(*by_field, strict=True)
+            values = [None if row[0] is None else entry_value(row, self._descending) for row in rows]
+        if max(map(len, filter(None, values)), default=0) > ENTRY_BYTES_MAX:
+            raise _NotOrdinary
+        return self._name, values
 
     def _rows_of_array(
         self, row: list[bytes | None], place: int, array: bytes, elements_max: int

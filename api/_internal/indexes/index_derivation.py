@@ -19,7 +19,7 @@ from .index_fields import invalid_definition
 from .index_values import entry_value
 from .prefix_table import PrefixTable
 
-__all__ = ["Deriver", "NotIndexable", "check_defaults", "check_total", "deriver_of"]
+__all__ = ["Deriver", "NotIndexable", "ValueDeriver", "check_defaults", "check_total", "deriver_of"]
 
 VALUE_BYTES_MAX = 1_024
 ENTRIES_BYTES_MAX = 128 * KIB

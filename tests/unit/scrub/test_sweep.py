@@ -12,7 +12,7 @@ from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 from unit.scrub.test_scrubber import GROUP, keys_of, row, scrubber
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand, IndexStep
-from ringhold.node.scrub import group_checks, record_checks, steps
+from ringhold.node.scrub import group_checks, steps
 from ringhold.node.scrub import sweep as sweeps
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPass, ScrubPosition, ScrubRecord, Stage
@@ -161,7 +161,6 @@ async def test_the_search_in_a_large_partition_covers_one_bucket(monkeypatch):
 @virtual_time
 async def test_an_interruption_within_a_portion_skips_no_record_and_sums_none_twice(monkeypatch):
     monkeypatch.setattr(steps, "SLICE_WORK_MAX", 1)
-    monkeypatch.setattr(record_checks, "WORK_PER_SLICE", 1)
     engine, sweep = MemoryEngine(), Sweep(GROUP)
     async with leading_groups(engine, [GROUP]) as replication:
         await load(replication, 3)
