@@ -29,6 +29,7 @@ from .traffic import Traffic
 
 SETS_PER_S = 500
 WRITING_S = 5.0
+START = "start"
 JOBS = {
     "du": "du",
     "scrub": "scrub",
@@ -67,7 +68,7 @@ def kill_and_start(cluster: Cluster) -> Cost:
     began = time.monotonic()
     cluster.restart(0)
     cluster.wait_until_ready()
-    return Cost("start", time.monotonic() - began, cluster.cpu_s(), cluster.servers[0].peak_resident_bytes())
+    return Cost(START, time.monotonic() - began, cluster.cpu_s(), cluster.servers[0].peak_resident_bytes())
 
 
 def run_job(cluster: Cluster, job: str, progress: Progress) -> Cost:
@@ -95,11 +96,13 @@ def costs_of(dataset: Dataset, options: argparse.Namespace, progress: Progress) 
     copy_folder(loaded_folder(options.folder, dataset, progress), folder)
     with cluster_in(folder, dataset, environment=UNSCRUBBED) as cluster:
         cluster.wait_until_ready()
-        asyncio.run(write_some(cluster, dataset))
-        yield kill_and_start(cluster)
         for job in options.jobs:
-            yield run_job(cluster, job, progress)
-            kill_and_start(cluster)
+            if job == START:
+                asyncio.run(write_some(cluster, dataset))
+                yield kill_and_start(cluster)
+            else:
+                yield run_job(cluster, job, progress)
+                kill_and_start(cluster)
     delete_data(folder)
 
 
@@ -107,7 +110,7 @@ def main(arguments: Sequence[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.copies.background", description=__doc__)
     parser.add_argument("records", type=positive(int))
     parser.add_argument("--engine", default="rocksdb", choices=("rocksdb", "sqlite"), help="default: %(default)s")
-    parser.add_argument("--jobs", nargs="+", choices=JOBS, default=list(JOBS), help="default: all")
+    parser.add_argument("--jobs", nargs="+", choices=[START, *JOBS], default=[START, *JOBS], help="default: all")
     add_folder_option(parser)
     options = parser.parse_args(arguments)
     progress = progress_printer(wide_console())

@@ -22,7 +22,7 @@ def test_a_cluster_grows_heals_and_shrinks_under_load(tmp_path: Path) -> None:
     assert (code, outcome["verdict"]) == (0, "passed")
     copying = [step["name"] for step in outcome["steps"] if step["copies"]["completed"] and step["calls"]]
     assert copying == ["grow to 3", "grow to 4", "lose and heal", "join another", "decommission"]
-    assert [each["job"] for each in outcome["jobs"]] == ["start", "scrub", "build"]
+    assert [each["job"] for each in outcome["jobs"]] == ["scrub", "build"]
     assert outcome["caught_up_from_log"] == {"stop": True}
     assert sum(step["name"].startswith("verify") for step in outcome["steps"]) == 16
 
