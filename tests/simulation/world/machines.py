@@ -317,13 +317,13 @@ class Machine:
         self.engine.ends_sync_within, self.rest_of_sync_s = self._block_for_sync, 0.0
         if CACHED_KEYS is not None:
             self.empty_cache(CACHED_KEYS, COLD_READ_S)
-        engine = SequencedEngine(self.engine, self.mark)
         rng = random.Random(self.rng.getrandbits(64))
         settings = self._settings()
         is_earlier_release = settings.feature_level_max < 4
         self.engine.view_bytes_max = inf if is_earlier_release else VIEW_BYTES_MAX  # its copies might never end
         if HAS_TABLES:
             self.engine.tables = MemoryTables(self.engine, rng) if settings.feature_level_max >= 5 else None
+        engine = SequencedEngine(self.engine, self.mark)
 
         def transport(
             cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
