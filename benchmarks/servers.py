@@ -32,11 +32,13 @@ READY_TIMEOUT_S = 900.0
 """etcd reads all its keys when it starts, which takes several minutes with millions of them."""
 STOP_TIMEOUT_S = 10.0
 POLL_INTERVAL_S = 0.01
+POLL_S = 0.25
+"""For polls that cost the servers work."""
 BLOCK_BYTES = 512
 """The unit of `st_blocks`."""
 
 UNSCRUBBED = {"RINGHOLD_SCRUB_BYTES_PER_S": "0"}
-"""The environment of nodes without a background scrub."""
+"""A background scrub starts a minute after its node, so it would disturb some runs and not others."""
 
 WITHOUT_PROXIES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 """Opens URLs on this machine without the proxy of the environment."""

@@ -7,11 +7,11 @@ then. Queueing delay is therefore measured (no coordinated omission).
 import asyncio
 import random
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from ringhold import AsyncClient, RingholdError
+from ringhold import AsyncClient, ClientConfig, RingholdError, Set
 
 from .bodies import VALUE, key_of
 from .errors import BenchmarkFailed
@@ -25,6 +25,30 @@ START_INTERVAL_S = 0.002
 
 CALLERS = 64
 """Concurrent callers at saturation."""
+
+UNCOALESCED = ClientConfig(coalesce=False)
+"""Without coalescing each call is a request, so the latency is that of the nodes."""
+
+
+async def write_all(client: AsyncClient, batch: Sequence[Set]) -> None:
+    """Write the batch, with retries until every record is written.
+
+    Retries are safe if the outcome is unknown, because they write the same values. Raises BenchmarkFailed.
+    """
+    remaining = list(batch)
+    for _ in range(50):
+        try:
+            outcomes = await client.batch(remaining)
+        except RingholdError:
+            await asyncio.sleep(0.2)
+            continue
+        remaining = [
+            each for each, outcome in zip(remaining, outcomes, strict=True) if isinstance(outcome, RingholdError)
+        ]
+        if not remaining:
+            return
+        await asyncio.sleep(0.1)
+    raise BenchmarkFailed("a batch was rejected after 50 attempts")
 
 
 @dataclass(slots=True)

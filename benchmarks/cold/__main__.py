@@ -28,10 +28,9 @@ from ..copies.speed import unpack_release
 from ..errors import BenchmarkFailed
 from ..figures import Figure
 from ..machine import describe_machine
-from ..moves import UNSCRUBBED
 from ..plan import Progress
 from ..report import Report, progress_printer, wide_console
-from ..servers import NODES, READY_TIMEOUT_S, Cluster, samples_of
+from ..servers import NODES, READY_TIMEOUT_S, UNSCRUBBED, Cluster, samples_of
 from ..steady_load import Latencies, SteadyLoad
 from .disk import SlowDisk
 from .queues import drained_per_fresh

@@ -7,7 +7,7 @@ from ringhold import AsyncClient
 from ringhold.api.client.operations import Set
 
 from ..errors import BenchmarkFailed
-from ..large_load import write_all
+from ..steady_load import write_all
 
 JOBS = 20_000
 JOBS_PER_BATCH = 1_000

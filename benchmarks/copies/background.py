@@ -14,14 +14,13 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ringhold import AsyncClient
+from ringhold.api.limits import MIB
 
 from ..__main__ import positive
 from ..errors import BenchmarkFailed
-from ..large_load import MIB
-from ..moves import UNSCRUBBED
 from ..plan import Progress
 from ..report import progress_printer, wide_console
-from ..servers import Cluster
+from ..servers import UNSCRUBBED, Cluster
 from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
 from .ledger import Ledger
 from .records import PREFIX, Dataset

@@ -19,10 +19,10 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from ringhold import AsyncClient, RingholdError
+from ringhold.api.limits import MIB
 
 from ..__main__ import positive
 from ..errors import BenchmarkFailed
-from ..large_load import MIB
 from ..machine import describe_machine
 from ..plan import Progress
 from ..report import progress_printer, wide_console

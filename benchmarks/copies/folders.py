@@ -10,14 +10,17 @@ from pathlib import Path
 
 from ringhold import AsyncClient
 from ringhold.api.client.operations import Set
+from ringhold.api.limits import MIB
 
-from ..large_load import BATCH_BYTES, LOADERS, MIB, write_all
-from ..moves import RESULTS
+from ..__main__ import RESULTS
 from ..plan import Progress
 from ..servers import Cluster
+from ..steady_load import write_all
 from .records import PREFIX, Dataset, key_of
 
 MEMORY_BYTES = 512 * MIB
+BATCH_BYTES = MIB // 4
+LOADERS = 4
 PROGRESS_S = 30.0
 QUIET_S = 40.0
 """Longer than the time after which an idle RocksDB engine begins to compact."""

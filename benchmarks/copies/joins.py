@@ -13,9 +13,8 @@ from ringhold import AsyncClient
 
 from ..errors import BenchmarkFailed
 from ..mongodb import MongoDbServers, command_at
-from ..moves import UNCOALESCED, UNSCRUBBED
-from ..servers import READY_TIMEOUT_S, Cluster, Server
-from ..steady_load import SteadyLoad
+from ..servers import READY_TIMEOUT_S, UNSCRUBBED, Cluster, Server
+from ..steady_load import UNCOALESCED, SteadyLoad
 from ..versus.contestants import ports_of
 from ..versus.drivers import MONGODB_OPTIONS
 from .changes import Changes

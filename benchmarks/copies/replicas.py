@@ -12,7 +12,7 @@ from ringhold.api.client._core import wire
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
 from ..errors import BenchmarkFailed
-from ..moves import POLL_S
+from ..servers import POLL_S
 
 
 class LocalReplicas:

@@ -12,13 +12,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ringhold import AsyncClient
+from ringhold.api.limits import MIB
 
 from ..__main__ import positive
 from ..errors import BenchmarkFailed
-from ..large_load import MIB
-from ..moves import UNCOALESCED, UNSCRUBBED
-from ..servers import Server, disk_bytes_of
-from ..steady_load import SteadyLoad
+from ..servers import UNSCRUBBED, Server, disk_bytes_of
+from ..steady_load import UNCOALESCED, SteadyLoad
 from .changes import name_of
 from .folders import add_folder_option, cluster_in, copy_folder, loaded_folder
 from .ledger import Ledger

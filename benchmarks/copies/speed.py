@@ -27,7 +27,6 @@ from ..__main__ import positive
 from ..errors import BenchmarkFailed
 from ..figures import Figure
 from ..machine import describe_machine
-from ..moves import SLOWDOWN_TARGET
 from ..plan import Progress
 from ..report import Report, progress_printer, wide_console
 from ..servers import TICKS_PER_S, Servers
@@ -39,6 +38,7 @@ from .logs import Copies
 from .records import SMALL_BYTES, Dataset
 from .traffic import FAILURES_KEPT
 
+SLOWDOWN_TARGET = 3.0
 RELEASE = "0.4.0"
 RELEASE_COMMIT = "92a996a7"
 JOIN_SPEEDUP_TARGET = 3.0

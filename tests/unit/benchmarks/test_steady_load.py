@@ -1,12 +1,10 @@
-"""Tests the steady load of `benchmarks.moves` and its figures."""
+"""Tests the steady load of the benchmarks."""
 
 from typing import cast
 
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from benchmarks.figures import Figure
-from benchmarks.moves import JoinResult, of_run, parse_arguments
 from benchmarks.steady_load import CALLERS, Latencies, SteadyLoad
 from ringhold import AsyncClient
 from ringhold.api.errors import Unavailable
@@ -64,22 +62,3 @@ async def test_operations_count_for_their_phase() -> None:
 async def test_saturation_rate() -> None:
     """At saturation, each caller starts the next operation as soon as the previous one returns."""
     assert await steady_load(SlowClient(0.1)).saturation_rate_per_s(2.0) == pytest.approx(CALLERS * 10, rel=0.06)
-
-
-def test_fair_share_of_a_new_node() -> None:
-    """The fair share of a fourth node is three quarters of the records and of the partitions."""
-    joined = JoinResult(9.0, bytes_received=1_500, record_bytes=1_000, copies=48, fair_copies=48.0)
-    assert (joined.bytes_of_fair, joined.copies_of_fair) == (2.0, 1.0)
-
-
-def test_figures_are_numbered_by_run() -> None:
-    """The name and the title of a figure contain the number of its run."""
-    assert of_run(Figure("join", "Joined", 2.0, "s", 9.0), 2) == Figure("join_2", "Joined, run 2", 2.0, "s", 9.0)
-
-
-def test_options_set_records_and_runs() -> None:
-    """`--quick` measures less, and other options override it."""
-    cases = {"": (1_000_000, 2), "--quick": (50_000, 1), "--quick --records 7 --runs 3": (7, 3)}
-    for options, expected in cases.items():
-        found = parse_arguments(options.split())
-        assert (found.records, found.runs) == expected
