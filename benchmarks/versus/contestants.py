@@ -191,7 +191,7 @@ def start_ringhold(
 
 
 def start_secured(name: str, folder: Path, stack: ExitStack, engine: str) -> Contestant:
-    """Ringhold with TLS on all connections, whose client is a user with the rights to read and write."""
+    """Ringhold with TLS on all connections, whose client is a user with permissions for records and indexes."""
     certificates, token_file = folder / "certificates", folder / "token"
     ports = ports_of(folder)
     if not certificates.exists():
@@ -207,7 +207,8 @@ def start_secured(name: str, folder: Path, stack: ExitStack, engine: str) -> Con
         with secured.client() as client:
             secured.access = replace(secured.access, token=client.admin.create_user("root", roles=["admin"]))
         with secured.client() as client:
-            client.admin.change_access(Role("keys", (Grant(Right.READ, b""), Grant(Right.WRITE, b""))))
+            grants = tuple(map(Grant, (Right.READ, Right.WRITE, Right.QUERY, Right.INDEX)))
+            client.admin.change_access(Role("keys", grants))
             token_file.write_text(client.admin.create_user("user", roles=["keys"]))
     secured.access = replace(secured.access, token=token_file.read_text())
     return secured
