@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -31,6 +32,7 @@ struct file {
 static volatile struct control *control;
 static uint64_t sets[SETS_MAX][WAYS]; /* each with its most recently used page first */
 static struct file files[FILES_MAX];
+static __thread long reads_of_thread;
 
 __attribute__((constructor)) static void map_control(void) {
     int descriptor = open(getenv("SLOW_DISK_CONTROL"), O_RDWR);
@@ -76,9 +78,17 @@ ssize_t pread64(int descriptor, void *buffer, size_t size, off_t offset) {
         file->next_page = last + 1;
         __sync_fetch_and_add(&control->reads, 1);
         __sync_fetch_and_add(&control->reads_of_main_threads, syscall(SYS_gettid) == getpid());
+        reads_of_thread++;
         usleep(READ_US);
     }
     return syscall(SYS_pread64, descriptor, buffer, size, offset);
+}
+
+/* A node prefetches only if the kernel says that its slow reads have reached the disk. */
+int getrusage(__rusage_who_t who, struct rusage *usage) {
+    int result = syscall(SYS_getrusage, who, usage);
+    if (!result && who == RUSAGE_THREAD) usage->ru_inblock += reads_of_thread;
+    return result;
 }
 
 ssize_t pread(int descriptor, void *buffer, size_t size, off_t offset) {

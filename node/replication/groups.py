@@ -20,7 +20,7 @@ from ..statemachine.skipped_versions import versions_may_return
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView
-from ..storage.warming import QUERY_PROBE_INTERVAL_S, Warming
+from ..storage.warming import Warming
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,
@@ -64,8 +64,8 @@ class Groups:
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
         self.get_warming = Warming(engine=engine, now=clock.now)
-        self.page_warming = Warming(engine=engine, now=clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
-        self.seek_warming = Warming(engine=engine, now=clock.now, warm_interval_s=QUERY_PROBE_INTERVAL_S)
+        self.page_warming = Warming(engine=engine, now=clock.now)
+        self.seek_warming = Warming(engine=engine, now=clock.now)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas

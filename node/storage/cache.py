@@ -35,6 +35,7 @@ class CachedEngine:
         self.deletes_ranges_at_once = engine.deletes_ranges_at_once
         self.is_one_tree = engine.is_one_tree
         self.tables = engine.tables
+        self.disk_reads = engine.disk_reads
         self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain

@@ -148,6 +148,9 @@ class Engine(Reader, Protocol):
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         """Those of the keys for which `get` may have to wait for the disk. Reads nothing."""
 
+    def disk_reads(self) -> int | None:
+        """A counter that grows when the calling thread reads from the disk. None if the system does not tell."""
+
     async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         """Bring rows into the caches, many at once and without blocking, so that reading them next is fast.
 

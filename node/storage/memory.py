@@ -183,6 +183,9 @@ class MemoryEngine:
         self._check_read()
         return self._rows.scan(start, end, limit, reverse, bytes_max)
 
+    def disk_reads(self) -> int | None:
+        return 0 if self.disk is None else self.disk.blocking_reads
+
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         return () if self.disk is None else keys
 

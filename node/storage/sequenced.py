@@ -97,6 +97,7 @@ class SequencedEngine:
         self.is_one_tree = engine.is_one_tree
         self.tables = engine.tables
         self.uncached = engine.uncached
+        self.disk_reads = engine.disk_reads
         self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain

@@ -1,4 +1,4 @@
-"""Decides whether rows are warmed before the event loop reads them: only while recent reads were slow.
+"""Decides whether rows are warmed before the event loop reads them: only while recent reads waited for the disk.
 
 A thread can't tell that, because it also waits for the interpreter lock. So now and then the loop reads a key itself,
 as a *probe*. See docs/internals/storage.md, "Cold data".
@@ -11,7 +11,7 @@ from .engine import Engine, FurtherKeys
 
 SLOW_READ_S = 0.000_25
 CACHED_BYTES_PER_S = 500e6
-"""A read is slow if it takes that long, besides the time for its bytes."""
+"""A read is slow if it reaches the disk and takes that long, besides the time for its bytes."""
 
 SLOW_WEIGHT = 8
 """A slow probe offsets this many fast ones. With fewer slow reads, the threads cost about as much as they save."""
@@ -23,8 +23,8 @@ PROBE_INTERVAL_S = 0.01
 PROBING_SHARE_MAX = 0.01
 """Of the event loop's time, while the rows are cold."""
 PROBE_INTERVAL_S_MAX = 1.0
-QUERY_PROBE_INTERVAL_S = 0.1
-"""While the rows are warm. At the usual interval, probes would add several percent to the CPU time of a small query."""
+WARM_PROBE_INTERVAL_S = 0.1
+"""While the rows are warm. At the usual interval, probes would add several percent to the CPU time of a request."""
 
 
 class Warming:
@@ -33,9 +33,8 @@ class Warming:
     Rows count as cold from the moment at which the score of the probes reaches COLD_SCORE, until it is 0 again.
     """
 
-    def __init__(self, *, engine: Engine, now: Callable[[], float], warm_interval_s: float = PROBE_INTERVAL_S) -> None:
+    def __init__(self, *, engine: Engine, now: Callable[[], float]) -> None:
         self.is_cold = False
-        self._warm_interval_s = warm_interval_s
         self._engine = engine
         self._now = now
         self._score = 0
@@ -76,9 +75,14 @@ class Warming:
             self._probe_at = -inf
         else:
             pause_s = min(PROBE_INTERVAL_S_MAX, waited_s / PROBING_SHARE_MAX)
-            self._probe_at = self._now() + max(PROBE_INTERVAL_S if self.is_cold else self._warm_interval_s, pause_s)
+            self._probe_at = self._now() + max(PROBE_INTERVAL_S if self.is_cold else WARM_PROBE_INTERVAL_S, pause_s)
 
     def _timed_read(self, key: bytes) -> tuple[bytes | None, float]:
+        """The value, and how long the read has waited for the disk."""
+        reads_before = self._engine.disk_reads()
         began_at = self._now()
         value = self._engine.get(key)
-        return value, self._now() - began_at - len(value or b"") / CACHED_BYTES_PER_S
+        waited_s = self._now() - began_at - len(value or b"") / CACHED_BYTES_PER_S
+        if waited_s >= SLOW_READ_S and reads_before is not None and self._engine.disk_reads() == reads_before:
+            return value, 0.0  # it has waited for the CPU or the interpreter lock, which threads would make worse
+        return value, waited_s

@@ -27,6 +27,7 @@ from rocksdict import WriteBatch as NativeBatch
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
+from ..disk_reads import disk_reads_of_thread
 from ..engine import EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
 from ..folder_lock import FolderLock
@@ -131,6 +132,9 @@ class RocksdbEngine:
 
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         return keys
+
+    def disk_reads(self) -> int | None:
+        return disk_reads_of_thread()
 
     async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         self._failure.check()

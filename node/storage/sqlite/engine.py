@@ -15,6 +15,7 @@ from math import inf
 from pathlib import Path
 
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
+from ..disk_reads import disk_reads_of_thread
 from ..engine import EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..folder_lock import FolderLock
@@ -75,6 +76,9 @@ class SqliteEngine:
 
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         return keys
+
+    def disk_reads(self) -> int | None:
+        return disk_reads_of_thread()
 
     async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         self._file.failure.check()
