@@ -423,6 +423,7 @@ class RunningNode:
                 replication.replica_set.keep_if_lost(group)
         self._are_groups_open = True
         replication.tallies.resume(load_tallies(self._parts.engine, partial(self.scrubber.report_discarded, "tally")))
+        replication.log_clocks.resume(partial(self.scrubber.report_discarded, "clocks"))
         self.scrubber.start()
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())

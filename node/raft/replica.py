@@ -19,6 +19,7 @@ import msgspec
 from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
 from ...ring.topology import SYSTEM_GROUP
+from .clock_readings import ClockReading, decode_readings, encode_readings
 from .configuration import Configuration
 from .configuration_log import ConfigurationLog
 from .log import Entry, EntryUnavailable, new_entry
@@ -252,6 +253,15 @@ class Replica(Generic[Pending]):
 
     def log_time_ms(self, now: float) -> int:
         return self._log_clock.at(now)
+
+    def clock_reading(self, now: float) -> ClockReading:
+        return self.group, self.log.last_index, self.log.last_term, self._log_clock.at(now)
+
+    def adopt_clock_reading(self, reading: ClockReading) -> None:
+        """Advances the log time, if the reading was counted from the last entry of this log."""
+        _, index, term, log_time_ms = reading
+        if index == self.log.last_index and term == self.log.last_term:
+            self._log_clock.advance_to(log_time_ms)
 
     # Requests
 
@@ -488,6 +498,25 @@ class Replica(Generic[Pending]):
     def is_quiet(self, now: float) -> bool:
         """Whether ticks have nothing to do for `QUIET_S_MIN`, unless another event happens first."""
         return now + QUIET_S_MIN < self._quiet_until
+
+    def is_steady(self, now: float) -> bool:
+        """Whether the next tick can wait for `QUIET_S_MIN`: no timeout can be due, and no member needs attention."""
+        until = now + QUIET_S_MIN
+        if until < self._quiet_until:
+            return True
+        state = self.leader_state
+        if state is None:
+            return self.supports_leader(until)
+        if state.transfer is not None or state.reads or not self.has_applied_current_term:
+            return False
+        configuration = self.configurations.newest
+        if configuration.is_joint or configuration.learners:
+            return False
+        for node, progress in state.progress.items():
+            is_behind = progress.is_probing or progress.needs_snapshot or progress.next <= self.commit_index
+            if is_behind or self._supported_until(state, node) <= until:
+                return False
+        return True
 
     def tick(self, now: float) -> Ready[Pending] | None:
         """Runs timeouts. Called several times per `SUPPORT_S`."""
@@ -846,7 +875,9 @@ class Replica(Generic[Pending]):
             self._hard_state_changed |= self.voted_for != source
             self.voted_for = source
             self._campaign_at = now + self._election_timeout_s()
-        self._reply(source, message, VOTE_RESPONSE, rejected=not granted)
+        response = self._reply(source, message, VOTE_RESPONSE, rejected=not granted)
+        if granted:  # a candidate that was away may have all entries of an idle group, but not its time
+            response.clock_reading = encode_readings([self.clock_reading(now)])
 
     def _is_up_to_date(self, message: RaftMessage) -> bool:
         """The election restriction (section 3.6.1): the later last term wins, then the longer log."""
@@ -860,6 +891,8 @@ class Replica(Generic[Pending]):
             return
         if not message.rejected:
             self._votes[source] = True  # a later rejection by the same voter does not take the vote back
+            for reading in decode_readings(message.clock_reading):
+                self.adopt_clock_reading(reading)
         if not is_pre_vote:
             self._become_leader_if_won(now)
         elif self._has_won():
@@ -1566,7 +1599,7 @@ class Replica(Generic[Pending]):
         """Sends a message at once. It must not depend on anything that is not durable."""
         self._ready.messages.append(Outbound(target, self._make_message(target, kind, **fields)))
 
-    def _reply(self, target: str, request: RaftMessage, kind: RaftKind, **fields: int) -> None:
+    def _reply(self, target: str, request: RaftMessage, kind: RaftKind, **fields: int) -> RaftMessage:
         """Sends a response after the next sync, with the present support epoch."""
         message = self._new_message(kind, request.source_replica)  # it may be newer than this replica's configuration
         for name, value in fields.items():
@@ -1576,6 +1609,7 @@ class Replica(Generic[Pending]):
         if kind == APPEND_RESPONSE and self.needs_snapshot:
             message.needs_snapshot = True
         self._messages_after_sync.append(Outbound(target, message))
+        return message
 
     def _make_message(self, target: str, kind: RaftKind, **fields: int) -> RaftMessage:
         """A message to a member of the newest configuration, in this replica's term if `fields` has no other."""

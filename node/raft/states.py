@@ -148,7 +148,7 @@ class CommittedEntry(msgspec.Struct, Generic[Pending], frozen=True):
 
 
 class LogClock:
-    """Log time: that of the last entry, plus the time for which this replica has been the leader since.
+    """Log time: that of the last entry, plus the time for which the group is known to have had a leader since.
 
     From one entry of a log to the next it never decreases, and never advances by more than the time that has passed.
     """
@@ -165,6 +165,11 @@ class LogClock:
         """
         if self._leader_since is None:
             self._newest_ms = log_time_ms or 1
+
+    def advance_to(self, log_time_ms: int) -> None:
+        """Continues from what a leader has counted since the last entry of this log, unless this replica leads."""
+        if self._leader_since is None and log_time_ms > self._newest_ms:
+            self._newest_ms = log_time_ms
 
     def start(self, now: float) -> None:
         """Called when this replica becomes the leader."""

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, LogEntry
+from .clock_readings import decode_readings
 from .log import Entry, decode_entry
 from .messages import APPEND, APPEND_RESPONSE, GONE, KINDS, PRE_VOTE_RESPONSE, SNAPSHOT_OFFER, VOTE_RESPONSE
 
@@ -58,6 +59,14 @@ def _check_rare_kind(message: RaftMessage) -> None:
         raise InvalidMessage("a replica that is gone has a term, or a generation that no configuration can contain")
     if kind == SNAPSHOT_OFFER and commit < max(message.index, message.target_replica):
         raise InvalidMessage(f"a snapshot offer names an entry or a replica after the commit index, {commit}")
+    _check_readings(message.clock_reading)
+
+
+def _check_readings(encoded: bytes) -> None:
+    try:
+        decode_readings(encoded)
+    except ValueError as error:
+        raise InvalidMessage(str(error)) from error
 
 
 def check_heartbeat(heartbeat: Heartbeat, generation: int) -> None:
@@ -73,6 +82,8 @@ def check_heartbeat(heartbeat: Heartbeat, generation: int) -> None:
     )
     if numbers >= NUMBER_MAX:
         raise InvalidMessage("a number of a heartbeat is not below 2^62")
+    if heartbeat.clock_readings:
+        _check_readings(heartbeat.clock_readings)
 
 
 def decode_entries(message: RaftMessage) -> Sequence[Entry]:

@@ -22,23 +22,27 @@ from .proposals import Proposals
 from .replicas import ReplicaSet
 
 ROUND_INTERVAL_S = 0.25
-"""How late the records of an idle group expire. Lowering it causes more and smaller log entries."""
+"""The pause after a round that has found due records, and so how late those of an idle group expire at most. Lowering
+it causes more and smaller log entries."""
 
 KEYS_PER_ROUND_MAX = 768
 """The most keys that this node's groups remove at once. Raising it delays the commands of clients for longer."""
 
-KEYS_PER_TICK_IDLE = 96
-KEYS_PER_TICK_BUSY = 8
+KEYS_PER_S_IDLE = 1_920
+KEYS_PER_S_BUSY = 160
 """The pace of removals, without and with commands of clients in progress. Each write of a TTL adds a key, so removals
 keep up with any steady load. Raising them frees space faster after many records have expired at once, and takes more
 time from clients."""
 
-TIME_ENTRY_INTERVAL_S = 0.55
-IDLE_MS_MIN = 100
-"""In the first round after this interval, each group with a TTL logs its time, unless it has done so just now.
+KEYS_PER_EXTRA_ROUND_MIN = 64
+"""While more records are due, rounds follow without a pause if they may remove this many."""
 
-The next leader continues from the last logged time, so an election or a restart extends a TTL by less than a second.
-The groups of a node do this in the same round, and share one sync.
+TIME_INTERVAL_S = 0.5
+IDLE_MS_MIN = 100
+"""The log time of groups with TTLs is made durable in the first tick after this interval, usually by log_clocks.py.
+
+A group logs it instead, unless it has done so just now, if due records can't be removed yet: the entry hides them. So
+does every group with a TTL while the feature level has no clock readings.
 """
 
 
@@ -50,11 +54,13 @@ class RecordExpiry:
         self._replicas = replica_set.replicas
         self._state_machines = replica_set.state_machines
         self._proposals = proposals
-        self._round_at = self._time_entries_at = -inf
-        self._credit = KEYS_PER_ROUND_MAX
+        self.must_log_time = True
+        """Whether a successor may be unable to use clock readings."""
+        self.round_at: float | None = None
+        """When the next round needs a tick. None if nothing was due: then each tick has a round."""
+        self._ticked_at = self._time_entries_at = -inf
+        self._credit: float = KEYS_PER_ROUND_MAX
         """The number of keys that may be removed now (a token bucket)."""
-        self.has_expiring_records = False
-        """Whether a group had records with a TTL in the last round."""
         self._commands = 0
         self._last_command: dict[int, int] = {}
         """The number of the last removal of each group. The group that has waited longest comes first."""
@@ -63,36 +69,54 @@ class RecordExpiry:
 
     def tick(self, now: float, pending_commands: int) -> None:
         """Propose the removal of records that are due, if it is time for a round. `pending_commands` are the node's."""
-        self._credit += KEYS_PER_TICK_BUSY if pending_commands > len(self._pending) else KEYS_PER_TICK_IDLE
-        if now < self._round_at:
+        keys_per_s = KEYS_PER_S_BUSY if pending_commands > len(self._pending) else KEYS_PER_S_IDLE
+        self._credit += keys_per_s * min(now - self._ticked_at, ROUND_INTERVAL_S)
+        self._ticked_at = now
+        if self.round_at is not None and now < self.round_at:
             return
-        busy, led = set(self._pending.values()), []
-        machines = expiring(self._state_machines, self._replicas)
-        self.has_expiring_records = bool(machines)
-        for group, machine in machines:
-            attached = machine.expiry_index.take_attached()
-            if self._replicas[group].has_applied_current_term:
-                self._credit += attached
-                led.append((group, machine))
-            else:
-                machine.expiry_index.due_keys(self._engine, machine.state.log_time_ms, 1)  # keeps its next scan short
+        if logs_time := now >= self._time_entries_at:
+            self._time_entries_at = now + TIME_INTERVAL_S
+            self._advance_followers()
+        due = self._due_groups(now, includes_all=logs_time and self.must_log_time)
+        busy = set(self._pending.values())
         self._credit = allowed = min(self._credit, KEYS_PER_ROUND_MAX)
-        for group, machine in sorted(led, key=lambda each: self._last_command.get(each[0], 0)):
+        for group, machine in due:
             if group in busy:
                 continue
             replica = self._replicas[group]
-            log_time_ms = replica.log_time_ms(now)
-            keys = machine.expiry_index.due_keys(self._engine, log_time_ms, self._credit) if self._credit else []
+            log_time_ms, limit = replica.log_time_ms(now), int(self._credit)
+            keys = machine.expiry_index.due_keys(self._engine, log_time_ms, limit) if limit else []
             if machine.parts.prepared:  # one locked key would keep the whole command from being applied
                 keys = [key for key in keys if key not in machine.parts.locks.holders]
             self._credit -= len(keys)
-            if keys or (now >= self._time_entries_at and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
+            if keys or (logs_time and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
                 with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
                     self._propose_removal(replica, keys, log_time_ms)
-        if now >= self._time_entries_at:
-            self._time_entries_at = now + TIME_ENTRY_INTERVAL_S
-        may_remove_more = (busy or not self._credit) and allowed >= KEYS_PER_TICK_IDLE
-        self._round_at = now if may_remove_more else now + ROUND_INTERVAL_S
+        if not due:
+            self.round_at = None
+        elif (busy or self._credit < 1) and allowed >= KEYS_PER_EXTRA_ROUND_MIN:
+            self.round_at = now
+        else:
+            self.round_at = now + ROUND_INTERVAL_S
+
+    def _due_groups(self, now: float, *, includes_all: bool) -> list[tuple[int, RecordStateMachine]]:
+        """The led groups with due records, in their turn. Also collects the credit for new TTLs."""
+        led = [group for group, replica in self._replicas.items() if replica.leader_state is not None]
+        due = []
+        for group, machine in expiring(self._state_machines, led):
+            replica, index = self._replicas[group], machine.expiry_index
+            self._credit += index.take_attached()
+            is_due = includes_all or index.due_keys(self._engine, replica.log_time_ms(now), 1)
+            if is_due and replica.has_applied_current_term:
+                due.append((group, machine))
+        return sorted(due, key=lambda each: self._last_command.get(each[0], 0))
+
+    def _advance_followers(self) -> None:
+        """Move their scans past the removed entries, so that the first scan as a leader is short."""
+        followed = [group for group, replica in self._replicas.items() if replica.leader_state is None]
+        for _, machine in expiring(self._state_machines, followed):
+            machine.expiry_index.take_attached()
+            machine.expiry_index.due_keys(self._engine, machine.state.log_time_ms, 1)
 
     def _propose_removal(self, replica: Replica[PendingCommand], keys: Sequence[bytes], log_time_ms: int) -> None:
         """Without keys, one command only advances the log time."""

@@ -51,11 +51,16 @@ class Heartbeats:
         heartbeat.refuses_leadership = refuses_leadership
         return heartbeat
 
-    def receive(self, peer: str, heartbeat: Heartbeat, now: float) -> None:
-        """Renew the support for the peer, and compare its digest with that of the replicas that follow it."""
-        if self._support.receive_heartbeat(peer, heartbeat, now):
+    def receive(self, peer: str, heartbeat: Heartbeat, now: float) -> bool:
+        """Renew the support for the peer, and compare the digests. Returns whether the peer has restarted."""
+        is_restarted = self._support.receive_heartbeat(peer, heartbeat, now)
+        if is_restarted:
             for replica in self._replicas():
                 replica.peer_restarted(peer, now)
+        self._compare_digests(peer, heartbeat)
+        return is_restarted
+
+    def _compare_digests(self, peer: str, heartbeat: Heartbeat) -> None:
         followers = [replica for replica in self._replicas() if replica.leader == peer and not replica.needs_snapshot]
         if digest_of(followers) != heartbeat.digest:
             self._mismatches[peer] = self._mismatches.get(peer, 0) + 1

@@ -17,6 +17,7 @@ from .events import (
     ReplicaStatusChanged,
 )
 from .heartbeats import Heartbeats
+from .log_clocks import LogClocks
 from .pending import (
     PendingCommand,
 )
@@ -34,7 +35,14 @@ class RaftInbox:
     """The `RaftReceiver` of a node (peers/raft_exchange.py)."""
 
     def __init__(
-        self, *, clock: Clock, support: Support, replica_set: ReplicaSet, heartbeats: Heartbeats, write_loop: WriteLoop
+        self,
+        *,
+        clock: Clock,
+        support: Support,
+        replica_set: ReplicaSet,
+        heartbeats: Heartbeats,
+        log_clocks: LogClocks,
+        write_loop: WriteLoop,
     ) -> None:
         self._clock = clock
         self._support = support
@@ -42,6 +50,7 @@ class RaftInbox:
         self._replica_set = replica_set
         self._state_machines = replica_set.state_machines
         self._heartbeats = heartbeats
+        self._log_clocks = log_clocks
         self._write_loop = write_loop
         self._unreadable_limit = LogRateLimit()
         self.cluster_groups = range(2**32)
@@ -65,7 +74,6 @@ class RaftInbox:
         replica less, until this node is updated.
         """
         now = self._clock.now()
-        self._write_loop.needs_ticks.set()
         sent_after = (
             self._support.heartbeat_sent_at(peer_id, last_received_heartbeat) if last_received_heartbeat else None
         )
@@ -96,6 +104,8 @@ class RaftInbox:
                     self._report_unreadable(peer_id, message.group, error, now)
                     continue
             self._write_loop.carry_out(replica, replica.step(peer_id, message, now, sent_after, entries))
+        if messages and messages[-1].commit_only:
+            self._write_loop.schedule_rare_deferred(now)
         if is_late:
             self._support.backlog_until = now + BACKLOG_HOLD_S
 
@@ -117,7 +127,10 @@ class RaftInbox:
 
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         now = self._clock.now()
-        self._heartbeats.receive(peer_id, heartbeat, now)
+        if self._heartbeats.receive(peer_id, heartbeat, now):
+            self._write_loop.needs_ticks.set()
+        if heartbeat.clock_readings:
+            self._log_clocks.adopt(heartbeat.clock_readings, leader=peer_id)
         if heartbeat.digest_differs:
             for replica in self._replicas.values():
                 self._write_loop.carry_out(replica, replica.probe_member(peer_id, now))

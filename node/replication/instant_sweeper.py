@@ -46,6 +46,10 @@ class InstantSweeper:
         left_ms = {instant: left for group, instant, left in self._abandoned if group in groups}
         return [AbandonedInstant(id=instant, lease_left_ms=left) for instant, left in left_ms.items()]
 
+    @property
+    def is_sweeping(self) -> bool:
+        return bool(self._sweeping)
+
     def tick(self, now: float) -> None:
         """Propose sweeps for the first groups that need one."""
         if now < self._due_at:

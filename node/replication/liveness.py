@@ -8,6 +8,7 @@ from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from ..runtime.clock import Clock
 from .heartbeats import Heartbeats
 from .leader_transfer import LeaderTransfers
+from .log_clocks import LogClocks
 from .write_loop import RaftTransport
 
 ISOLATED_ROUNDS = 3
@@ -25,6 +26,7 @@ class Liveness:
         rng: random.Random,
         support: Support,
         heartbeats: Heartbeats,
+        log_clocks: LogClocks,
         transfers: LeaderTransfers,
         transport: RaftTransport,
     ) -> None:
@@ -32,6 +34,7 @@ class Liveness:
         self._rng = rng
         self._support = support
         self._heartbeats = heartbeats
+        self._log_clocks = log_clocks
         self._transfers = transfers
         self._transport = transport
         self._peers: Sequence[str] = ()
@@ -108,6 +111,7 @@ class Liveness:
             refuses = self._transfers.refuses_leadership
             for peer in self._transport.due_heartbeats(self._peers, self._needed_peers(now)):
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)
+                self._log_clocks.add_readings(heartbeat, peer, now)
                 self._transport.send_heartbeat(peer, heartbeat)
             await self._clock.sleep(aligned_pause_s(self._clock.now(), HEARTBEAT_INTERVAL_S))
 

@@ -14,6 +14,7 @@ from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
 from ...ring.feature_levels import (
+    CLOCK_READINGS_LEVEL,
     DIVIDED_ENTRIES_LEVEL,
     DIVIDED_RANGES_LEVEL,
     POSTPONED_ROWS_LEVEL,
@@ -62,6 +63,7 @@ from .leader_transfer import (
     LeaderTransfers,
 )
 from .liveness import Liveness
+from .log_clocks import LogClocks
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
 from .pending import (
@@ -76,11 +78,15 @@ from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05
 
+TIMER_SLACK_S = 0.001
+"""The event loop has its own clock, by which a timer can fire slightly early."""
+
 LOG_CHECK_INTERVAL_S = 0.25
 """How often ticks look for logs to compact, while they find none. A group that writes compacts its log anyway."""
 
 TRANSACTIONS_INTERVAL_S = 0.2
-"""How late a leader notices a transaction that is overdue."""
+PENDING_TRANSACTIONS_INTERVAL_S = 0.125
+"""How often a leader looks for overdue transactions, while it has none and while it has some. A tick must follow."""
 
 TICK_WORK = 128
 """Of ticking one replica."""
@@ -175,7 +181,7 @@ class Replication:
         self._node_id, self._publish = process.node_id, publish
         self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
-        self._sync_stuck_until = self._announce_transactions_at = -inf
+        self._sync_stuck_until = self._announce_transactions_at = self._look_at_logs_at = -inf
         self._support = support = make_support(config, process.generation)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine=engine, config=config.applier, clock=clock)
@@ -220,17 +226,34 @@ class Replication:
             limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
         self.instant_sweeper = InstantSweeper(replica_set=replica_set, proposals=self.proposals, support=support)
-        heartbeats = Heartbeats(support, self._replicas.values)
-        self.inbox = RaftInbox(
-            clock=clock, support=support, replica_set=replica_set, heartbeats=heartbeats, write_loop=write_loop
-        )
-        self.liveness = Liveness(
-            clock=clock, rng=rng, support=support, heartbeats=heartbeats, transfers=transfers, transport=transport
-        )
+        self.log_clocks = LogClocks(replica_set=replica_set, support=support, write_loop=write_loop)
+        self.inbox, self.liveness = self._make_peer_parts(transport)
         self.membership_changes = MembershipChanges(
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
         )
         self._expiry = RecordExpiry(engine=engine, replica_set=replica_set, proposals=self.proposals)
+
+    def _make_peer_parts(self, transport: RaftTransport) -> tuple[RaftInbox, Liveness]:
+        """The receiver and the sender of heartbeats."""
+        heartbeats = Heartbeats(self._support, self._replicas.values)
+        inbox = RaftInbox(
+            clock=self._clock,
+            support=self._support,
+            replica_set=self.replica_set,
+            heartbeats=heartbeats,
+            log_clocks=self.log_clocks,
+            write_loop=self.write_loop,
+        )
+        liveness = Liveness(
+            clock=self._clock,
+            rng=self._rng,
+            support=self._support,
+            heartbeats=heartbeats,
+            log_clocks=self.log_clocks,
+            transfers=self.transfers,
+            transport=transport,
+        )
+        return inbox, liveness
 
     def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:
         return Replica(
@@ -249,11 +272,15 @@ class Replication:
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
         self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
         self.proposals.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
+        self.log_clocks.is_enabled = level >= CLOCK_READINGS_LEVEL
+        self._expiry.must_log_time = level < CLOCK_READINGS_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""
         self._support.is_disk_full = is_full
         self.transfers.set_leadership_blocker(DISK_FULL, is_full)
+        if is_full:
+            self.write_loop.needs_ticks.set()
 
     def set_disk_room(self, room: DiskRoom) -> None:
         """Say how much is left of the disk. It matters while the disk is full."""
@@ -284,7 +311,6 @@ class Replication:
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, judge the disk, and start leadership transfers, until cancelled."""
         long_logs = LongLogs(replica_set=self.replica_set, reserve=self.admission.reserve)
-        look_at_logs_at = -inf
         while True:
             due_at = await self._wait_for_tick()
             now = self._clock.now()
@@ -293,8 +319,8 @@ class Replication:
             self._tick_disk_health(max(0.0, now - due_at), now)
             self._tick_link_health(max(0.0, now - due_at), now)
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
-            if looks_at_logs := now >= look_at_logs_at:
-                look_at_logs_at = now + LOG_CHECK_INTERVAL_S
+            if looks_at_logs := now >= self._look_at_logs_at:
+                self._look_at_logs_at = now + LOG_CHECK_INTERVAL_S
                 long_logs.check(now)
             replicas = list(self._replicas.values())
             slice_, count = Slice(), WORK_PER_STEP // TICK_WORK
@@ -309,11 +335,12 @@ class Replication:
                         replica.log.evict(replica.applied_index, cache_bytes)
                     if looks_at_logs and self._applier.has_log_to_compact(replica):
                         self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
-                        look_at_logs_at = now
+                        self._look_at_logs_at = -inf
             self._tick_stuck_sync(now)
             self.write_loop.measure_backlog()
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
+            self.log_clocks.tick(now)
             self.instant_sweeper.tick(now)
             self._tick_transactions(now)
             self._tick_congestion(now)
@@ -357,10 +384,12 @@ class Replication:
         self.transfers.set_leadership_blocker(LINK_SLOW, link.is_slow)
 
     async def _wait_for_tick(self) -> float:
-        """Return when the next tick was due. An idle node leaves out two of three ticks, until something happens."""
+        """Return when the next tick was due. A steady node leaves out two of three ticks."""
         now = self._clock.now()
-        if self._is_idle(now):
-            pause_s = aligned_pause_s(now, QUIET_S_MIN)
+        pause_s = aligned_pause_s(now, QUIET_S_MIN)
+        if self._expiry.round_at is not None:
+            pause_s = min(pause_s, self._expiry.round_at - now + TIMER_SLACK_S)
+        if pause_s > TICK_INTERVAL_S and self._is_steady(now):
             due_at = now + pause_s
             needs_ticks = self.write_loop.needs_ticks
             needs_ticks.clear()
@@ -376,14 +405,19 @@ class Replication:
         await self._clock.sleep(pause_s)
         return now + pause_s
 
-    def _is_idle(self, now: float) -> bool:
+    def _is_steady(self, now: float) -> bool:
+        """Whether nothing needs frequent ticks: no timeout is near, nothing queues up, and no work is paced by them."""
         return (
-            self.write_loop.is_idle
-            and not self.admission.pending_commands
+            self.write_loop.is_steady
+            and self.write_loop.sync_running_s < TICK_INTERVAL_S
+            and self.admission.pending_bytes < BACKLOG_BYTES_MIN
+            and not self.admission.has_old_commands(now)
+            and not self._support.has_write_queue
             and not self.proposals.lock_queues.by_group
-            and not self._expiry.has_expiring_records
+            and not self.instant_sweeper.is_sweeping
+            and self._look_at_logs_at > -inf
             and not self.transfers.refuses_leadership
-            and all(replica.is_quiet(now) for replica in self._replicas.values())
+            and all(replica.is_steady(now) for replica in self._replicas.values())
         )
 
     def _tick_transactions(self, now: float) -> None:
@@ -394,6 +428,7 @@ class Replication:
         for group, machine in list(self._applier.state_machines.items()):
             if (machine.state.prepared_parts or machine.state.decisions) and self.groups.is_leader(group):
                 self._publish(TransactionsPending(group))
+                self._announce_transactions_at = now + PENDING_TRANSACTIONS_INTERVAL_S
         if any(
             each.state.claims and self.groups.is_leader(group) for group, each in self._applier.state_machines.items()
         ):

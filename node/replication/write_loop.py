@@ -26,9 +26,11 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
+from ...ring.topology import SYSTEM_GROUP
 from ..raft.configuration import Configuration
 from ..raft.messages import Outbound
 from ..raft.replica import Replica
@@ -51,6 +53,9 @@ from .sync_wait import SyncWait
 DEFERRED_ENTRIES_MAX = 64
 """Committed entries that a follower collects before it applies them. No caller waits for them, and applying many at
 once costs less (docs/internals/consensus.md)."""
+
+RARE_WRITES_S = 0.3
+"""If followers have applied nothing for this long, waiting for the next tick would not make their batch larger."""
 
 CYCLE_S_PER_COMMAND = 0.00005
 """The minimum interval between two write cycles, for each pending command.
@@ -128,7 +133,7 @@ class WriteLoop:
         self.has_applied = asyncio.Event()
         """Set after each cycle that has applied entries. A task clears it before it waits."""
         self.needs_ticks = asyncio.Event()
-        """Set when something happens that may give ticks work. They clear it before they pause for longer."""
+        """Set when a replica may have stopped being steady. Ticks clear it before they pause for longer."""
         self._wake = asyncio.Event()
         self._to_write: dict[int, None] = {}
         """Groups that have something to store, in this order."""
@@ -136,6 +141,8 @@ class WriteLoop:
         """Groups that apply committed entries in the next cycle, in this order."""
         self._deferred: dict[int, None] = {}
         """Followers that have committed entries to apply later."""
+        self._deferred_applied_at = -inf
+        self._node_rows: dict[bytes, bytes] = {}
         self._suspended: Counter[int] = Counter()
         """Groups that store nothing for now, each with the number of callers that want it so."""
         self._storing_once: set[int] = set()
@@ -177,9 +184,9 @@ class WriteLoop:
         self.compaction_backlog = self._engine.compaction_backlog()
 
     @property
-    def is_idle(self) -> bool:
-        """Whether nothing waits to be stored, synced or applied."""
-        return self._sync_task is None and not (self._wake.is_set() or self._deferred or self.refuses_commands)
+    def is_steady(self) -> bool:
+        """Whether applying and compacting keep up so well that ticks need not watch them closely."""
+        return not self._applier.backlog and self.compaction_backlog <= BACKLOG_ADMITTED_MAX / 2
 
     @property
     def sync_running_s(self) -> float:
@@ -202,7 +209,6 @@ class WriteLoop:
         try:
             while True:
                 await self._wake.wait()
-                self.needs_ticks.set()
                 self._finish_sync()
                 while self.is_paused:
                     await self._clock.sleep(BACKLOG_CHECK_S)
@@ -294,13 +300,7 @@ class WriteLoop:
         self._send_outbox()  # now, so that the followers work in parallel with this write
         self._applier.compact_logs(to_store, batch, log_bytes)
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
-        if batch:
-            for follow in self.before_write:
-                follow(batch)
-            self._engine.write(batch)
-            self._admission.reserve.charge(stored_bytes(batch))
-            if self.observe_batch is not None:
-                self.observe_batch(batch)
+        self._write_batch(batch)
         for replica, writes in stored:
             if (
                 replica.leader_state is not None
@@ -319,6 +319,18 @@ class WriteLoop:
                 self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
         if self._sync_task is None and (stored or self._next_sync_callbacks):
             self._start_sync(stored)
+
+    def _write_batch(self, batch: WriteBatch) -> None:
+        if self._node_rows and self._sync_task is None:
+            batch.changes.update(self._node_rows)
+            self._node_rows.clear()
+        if batch:
+            for follow in self.before_write:
+                follow(batch)
+            self._engine.write(batch)
+            self._admission.reserve.charge(stored_bytes(batch))
+            if self.observe_batch is not None:
+                self.observe_batch(batch)
 
     def _stage_writes(
         self, replicas: Sequence[Replica[PendingCommand]], batch: WriteBatch
@@ -412,6 +424,12 @@ class WriteLoop:
             self._engine.write(batch)
             self.call_after_sync(lambda: None)
 
+    def store_node_row(self, key: bytes, value: bytes) -> None:
+        """Write and sync a row of this node with the next entries, or alone if there are none."""
+        if not self._node_rows:
+            self.call_after_sync(lambda: None)
+        self._node_rows[key] = value
+
     def _finish_sync(self) -> None:
         """Continue after a sync that was not waited for, if it has returned. Raises EngineFailed if it has failed."""
         if self._sync_task is not None and self._sync_task.done():
@@ -464,6 +482,7 @@ class WriteLoop:
         if ready.snapshot_offered_by is not None:
             self.publish(SnapshotOffered(replica.group, ready.snapshot_offered_by))
         if ready.leader_changed:
+            self.needs_ticks.set()
             self.publish(LeaderChanged(replica.group, replica.leader, replica.term))
         if ready.must_write:
             self.schedule(replica.group)
@@ -471,6 +490,7 @@ class WriteLoop:
             return
         if (
             replica.leader_state is not None
+            or replica.group == SYSTEM_GROUP  # routing and permissions depend on it
             or ready.unapplied_count >= DEFERRED_ENTRIES_MAX
             # Many steps of a build at once would hold up the commands of all other groups.
             or self._applier.state_machines[replica.group].state.has_unfinished_index
@@ -512,7 +532,13 @@ class WriteLoop:
         if self._deferred:
             self._to_apply |= self._deferred
             self._deferred = {}
+            self._deferred_applied_at = self._clock.now()
             self._wake.set()
+
+    def schedule_rare_deferred(self, now: float) -> None:
+        """`schedule_deferred`, if writes are too rare to be applied in bulk."""
+        if now - self._deferred_applied_at >= RARE_WRITES_S:
+            self.schedule_deferred()
 
     def send(self, peer_id: str, message: RaftMessage) -> None:
         """Send a message on behalf of a replica that does not exist here."""

@@ -19,6 +19,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..own_records.saved_tallies import TALLY_PREFIX
+from ..replication.log_clocks import CLOCKS_KEY
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
 from ..storage import keyspace
@@ -386,7 +387,7 @@ class Scrubber:
         if finding.stored_key in (SCRUB_KEY, SWEEP_KEY):
             self.save()
             return REWRITTEN
-        if finding.stored_key.startswith(TALLY_PREFIX):  # its next change stores it again, or the next start counts it
+        if finding.stored_key.startswith((TALLY_PREFIX, CLOCKS_KEY)):  # stored again soon, and a start can do without
             self._engine.write(WriteBatch({finding.stored_key: None}))
             return "discarded"
         if finding.part is DamagedPart.NODE:

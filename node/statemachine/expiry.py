@@ -18,6 +18,9 @@ from .staged import StagedBatch
 NEVER = 0
 """The expiry of a record without a TTL."""
 
+LOOK_AHEAD_MS = 5_000
+"""How far a scan looks for the next expiry. Higher: it passes more entries of renewed TTLs, which RocksDB still has."""
+
 
 def expiry_time_ms(state: GroupState, log_time_ms: int) -> int:
     """The time with which expiries are compared. It stands still in a standby, whose source says what has expired."""
@@ -72,13 +75,16 @@ class ExpiryIndex:
         self._attached = 0
         self._start = expiry_key(group, 0, b"")
         """No entry has a lower key. Scans begin here, because RocksDB is slow on ranges of deleted rows."""
+        self._start_ms = 0
+        """The expiry in `_start`."""
 
     def attach(self, key: bytes, row: bytes, expiry_ms: int, staged: StagedBatch) -> None:
         """Let a record expire. `row` is its payload without an expiry."""
         entry = expiry_key(self._group, expiry_ms, key)
         staged.changes[row_key(self._group, key)] = add_checksum(with_expiry(row, expiry_ms))
         staged.changes[entry] = b""
-        self._start = min(self._start, entry)
+        if entry < self._start:
+            self._start, self._start_ms = entry, expiry_ms
         self._state.expiring_keys += 1
         self._attached += 1
 
@@ -97,9 +103,13 @@ class ExpiryIndex:
 
     def due_keys(self, engine: Reader, log_time_ms: int, limit: int) -> list[bytes]:
         """The first keys whose expiry is not after `log_time_ms`. The engine must have all that was applied."""
-        end = expiry_key(self._group, expiry_time_ms(self._state, log_time_ms) + 1, b"")
-        if self._start >= end:
+        due_ms = expiry_time_ms(self._state, log_time_ms)
+        if due_ms < self._start_ms:
             return []
+        end = expiry_key(self._group, due_ms + 1, b"")
         entries = engine.scan(self._start, end, limit=limit)
-        self._start = entries[0][0] if entries else end
+        horizon = expiry_key(self._group, due_ms + LOOK_AHEAD_MS, b"")
+        upcoming = entries or engine.scan(end, horizon, limit=1)
+        self._start = upcoming[0][0] if upcoming else horizon
+        self._start_ms = split_expiry_key(self._start)[0]
         return [split_expiry_key(entry)[1] for entry, _ in entries]

@@ -87,23 +87,35 @@ def test_a_resting_link_carries_few_heartbeats_and_fails_no_request() -> None:
     run_without_faults(scenario)
 
 
-def test_an_idle_node_ticks_rarely_until_a_write_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Followers apply the write as soon as if they had ticked all the time."""
+def test_a_steady_node_ticks_rarely_also_with_ttls_and_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """TTLs cause no log entries, and followers apply a lone write after one tick of the leader."""
     ticks: Counter[Replication] = Counter()
     monkeypatch.setattr(Replication, "_tick_transactions", lambda self, _now: ticks.update([self]))
 
     async def scenario(cluster: FaultFreeCluster) -> None:
+        request = kv_pb2.SetRequest(key=b"key", ttl_ms=60_000)
+        await cluster.run_on("n1", lambda node: node.gateway.mutate(request, cluster.machine("n1").clock.now() + 5))
+        group = group_of_partition(partition_of(b"key", cluster.topology.partitions))
+        replicas = [machine.node.replication.replica_set.replicas[group] for machine in cluster.machines]
         await pass_time(5)
+        last_index = replicas[0].log.last_index
         ticks.clear()
         await pass_time(3)
         assert len(ticks) == 3
         assert max(ticks.values()) <= 25
+        assert replicas[0].log.last_index == last_index
 
-        group = group_of_partition(partition_of(b"key", cluster.topology.partitions))
-        replicas = [machine.node.replication.replica_set.replicas[group] for machine in cluster.machines]
+        ticks.clear()
+        began_at = cluster.machines[0].clock.now()
+        while cluster.machines[0].clock.now() < began_at + 3:
+            await write(cluster, cluster.machines[0], b"other", 1.0)
+            await pass_time(0.04)
+        assert max(ticks.values()) <= 25
+
+        await pass_time(1)
         for _ in range(10):
             await write(cluster, cluster.machines[0], b"key", 1.0)
-            await pass_time(0.12)
+            await pass_time(0.19)
             assert len({replica.applied_index for replica in replicas}) == 1
             await pass_time(0.61)
 

@@ -13,6 +13,8 @@ from support.virtual_time import pass_time
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
 from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.expiry import ROUND_INTERVAL_S
+from ringhold.node.replication.log_clocks import CLOCKS_KEY
+from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
 
 pytestmark = pytest.mark.long
@@ -73,5 +75,51 @@ def test_a_ttl_ends_although_leaders_change(fault: Callable[[FaultFreeCluster], 
         faults.cancel()
         assert len(terms) > 2
         assert (now() - began_at) * (1 + DRIFT_MAX) >= TTL_S
+
+    run_without_faults(scenario)
+
+
+async def set_with_ttl(cluster: FaultFreeCluster, ttl_s: float) -> None:
+    request = SetRequest(key=KEYS[0], ttl_ms=round(ttl_s * 1000))
+    await cluster.run_on("n1", lambda node: node.gateway.mutate(request, cluster.machine("n1").clock.now() + 5))
+
+
+def test_a_record_of_an_idle_group_expires_within_the_documented_time() -> None:
+    """The TTLs end at different points between two ticks, and one beyond the look-ahead of the expiry index."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        leader = leader_of(cluster)
+        for ttl_s in (0.31, 0.35, 0.39, 0.43, 6.0):
+            await set_with_ttl(cluster, ttl_s)
+            await leader.clock.sleep(ttl_s - 0.1)
+            assert leader.engine.get(row_key(GROUP, KEYS[0]))
+            await leader.clock.sleep(0.1 + 0.3)
+            assert not leader.engine.get(row_key(GROUP, KEYS[0]))
+
+    run_without_faults(scenario)
+
+
+def test_a_successor_that_was_away_gets_the_time_from_its_voter() -> None:
+    """It has all entries, so it can win. Its stored readings are damaged as well."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await set_with_ttl(cluster, 3600)
+        await pass_time(1)
+        leader = leader_of(cluster)
+        away, voter = (each for each in cluster.machines if each is not leader)
+        away.node.replication.log_clocks.is_enabled = False
+        away.engine.write(WriteBatch({CLOCKS_KEY: b"damaged"}))
+        await away.stop()
+        await pass_time(6)
+        served_ms = leader.node.groups.log_time_ms(GROUP)
+        voter.node.replication.replica_set.replicas[GROUP]._campaign = lambda _now: None
+        leader.crash(1.0, silently=False)
+        away.boot()
+        await cluster.wait_until(lambda: leader_of(cluster) is away)
+        assert served_ms - 1000 < away.node.groups.state_machine(GROUP).state.log_time_ms <= served_ms
+        assert away.node.scrubber.damage_found == 1
+        leader.boot()
 
     run_without_faults(scenario)

@@ -196,12 +196,13 @@ async def test_a_new_leader_extends_a_ttl_by_a_second_at_most() -> None:
     """Also in an idle group. The first leader does not shorten it again when it returns."""
     async with small_cluster(replication_factor=3) as cluster:
         key, replication = cluster.key_at("b"), cluster.nodes["b"].replication
+        stored_at = cluster.clock.now()
         await cluster.store(set_of(key, 100_000))
         await pass_time(28)
         replication.transfers.set_leadership_blocker("test", True)
         await eventually(lambda: not replication.groups.led_groups)
         left_ms, began = await ttl_ms_of(cluster, key), cluster.clock.now()
-        assert 72_000 <= left_ms <= 73_000
+        assert 100_000 - (began - stored_at) * 1000 <= left_ms <= 73_000
         replication.transfers.set_leadership_blocker("test", False)
         await eventually(lambda: all(map(cluster.is_led, range(PARTITIONS))))
         assert await ttl_ms_of(cluster, key) >= left_ms - (cluster.clock.now() - began) * 1000
