@@ -32,6 +32,11 @@ VOID_SHARE_MIN = 0.25
 REST_S, REST_S_PER_CLAIM = 0.25, 0.05
 """The pause after any other page. Lowering them finds scattered void claims sooner, and costs an idle node more."""
 
+IDLE_AFTER_S = 60.0
+IDLE_REST_FACTOR = 10
+"""If no local record has changed and no claim was removed for this long, pauses are longer by this factor. Pages
+must continue, because a record on another node can make a claim void."""
+
 STEP_S_MAX = 3.0
 
 
@@ -47,6 +52,9 @@ class ClaimCollector:
         self._coordinator = coordinator
         self._replica_set = replica_set
         self._is_running = False
+        self._contents: list[tuple[int, int]] = []
+        """The revision and the number of claims of each local replica."""
+        self._changed_at = context.clock.now()
         self._positions: dict[bytes, bytes] = {}
         """Where the next page begins, by the start of the stored keys of one index in one group."""
 
@@ -93,7 +101,18 @@ class ClaimCollector:
             if void < VOID_SHARE_MIN * len(rows) or index_start not in self._positions:
                 break
             await clock.sleep((clock.now() - began) * count / void)
-        await clock.sleep(REST_S + REST_S_PER_CLAIM * count)
+        for _ in range(IDLE_REST_FACTOR):
+            await clock.sleep(REST_S + REST_S_PER_CLAIM * count)
+            if self._observe_idle_s() < IDLE_AFTER_S:
+                break
+
+    def _observe_idle_s(self) -> float:
+        """For how long the calls of this method have seen no change of records or claims."""
+        now = self._context.clock.now()
+        contents = [(each.state.revision, each.state.claims) for each in self._replica_set.state_machines.values()]
+        if contents != self._contents:
+            self._contents, self._changed_at = contents, now
+        return now - self._changed_at
 
     async def _collect(self, group: int, name: bytes, rows: Sequence[tuple[bytes, bytes]]) -> int:
         """Have the suspect claims of a page corrected. Returns how many were seen to be void.

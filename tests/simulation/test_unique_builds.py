@@ -171,6 +171,20 @@ async def test_void_claims_are_collected_and_the_others_kept(monkeypatch):
 
 
 @virtual_time
+async def test_the_collector_slows_down_until_a_record_changes(monkeypatch):
+    monkeypatch.setattr(claim_collector, "IDLE_AFTER_S", 2)
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        await store(node, {b"k": "v"})
+        await pass_time(4)
+        before = node.indexes.claim_collector.examined
+        await pass_time(6)
+        assert 1 <= node.indexes.claim_collector.examined - before <= 3
+        await store(node, {b"k": None})
+        await eventually(lambda: not claims_on(node), 1.5)
+
+
+@virtual_time
 async def test_the_claims_of_a_dropped_index_are_collected():
     """Also if an index that is not unique has the same entries by then."""
     async with cluster(1) as made:
