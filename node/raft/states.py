@@ -200,6 +200,10 @@ class StalenessBound:
 
     def record(self, commit: int, moment: float, applied_index: int) -> None:
         """The leader's commit index was current at this moment, or later."""
+        if commit <= applied_index:  # as with each heartbeat in an idle group
+            if self.applied_as_of is None or moment > self.applied_as_of:
+                self.applied_as_of = moment
+            return
         if len(self.pending) == PENDING_BOUNDS_MAX:
             self.as_of(applied_index)  # without readers, bounds that were applied long ago would fill the list
         if len(self.pending) == PENDING_BOUNDS_MAX:
