@@ -278,7 +278,7 @@ class Support:
 
     def last_received_heartbeat(self, peer: str) -> int:
         """Number of the newest heartbeat that the peer has sent in this session; 0 if there is none."""
-        return self._support_for_peer(peer).last_received_in_session
+        return (self._support_for.get(peer) or self._support_for_peer(peer)).last_received_in_session
 
     def heartbeat_sent_at(self, peer: str, number: int) -> float | None:
         """When this node sent this heartbeat to the peer; None if that is too long ago."""

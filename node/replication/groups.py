@@ -110,7 +110,7 @@ class Groups:
     def is_leader(self, group: int) -> bool:
         """Whether the local replica is healthy and believes that it leads. This alone does not permit a read."""
         replica = self._replicas.get(group)
-        return replica is not None and replica.is_leader and replica.is_healthy
+        return replica is not None and replica.leader_state is not None and replica.is_healthy
 
     def groups_led(self, groups: Iterable[int]) -> list[int]:
         """The subset of `groups` for which `is_leader` holds. Every small query asks this of all partitions."""

@@ -209,7 +209,8 @@ class WriteLoop:
         try:
             while True:
                 await self._wake.wait()
-                self._finish_sync()
+                if self._sync_task is not None:
+                    self._finish_sync()
                 while self.is_paused:
                     await self._clock.sleep(BACKLOG_CHECK_S)
                     self._finish_sync()
@@ -295,10 +296,7 @@ class WriteLoop:
         """
         batch, began_at = WriteBatch(), self._clock.now()
         applied, failed = self._applier.apply(to_apply, batch) if to_apply else ((), ())
-        self._outbox = []
-        stored, log_bytes = self._stage_writes(to_store, batch)
-        self._send_outbox()  # now, so that the followers work in parallel with this write
-        self._applier.compact_logs(to_store, batch, log_bytes)
+        stored = self._stage_writes(to_store, batch) if to_store else []
         assert self._sync_task is None or not stored, "the running sync would not make these entries durable"
         self._write_batch(batch)
         for replica, writes in stored:
@@ -324,7 +322,7 @@ class WriteLoop:
         if self._node_rows and self._sync_task is None:
             batch.changes.update(self._node_rows)
             self._node_rows.clear()
-        if batch:
+        if batch.changes or batch.range_deletes:
             for follow in self.before_write:
                 follow(batch)
             self._engine.write(batch)
@@ -334,15 +332,16 @@ class WriteLoop:
 
     def _stage_writes(
         self, replicas: Sequence[Replica[PendingCommand]], batch: WriteBatch
-    ) -> tuple[list[tuple[Replica[PendingCommand], Writes]], int]:
-        """Have the replicas append their queued commands, and stage what they must store. Returns that and its bytes.
+    ) -> list[tuple[Replica[PendingCommand], Writes]]:
+        """Have the replicas append their queued commands, and stage what they must store and compact.
 
         Leaders send the new entries to their followers here, before the engine write.
         """
         now, limits = self._clock.now(), self._applier.config
         stored: list[tuple[Replica[PendingCommand], Writes]] = []
         size = 0
-        if replicas and self._admission.has_old_commands(now):
+        self._outbox = []
+        if self._admission.has_old_commands(now):
             for replica in replicas:
                 for abandoned in replica.withdraw_queued(PendingCommand.is_abandoned):
                     self._admission.drop(abandoned)
@@ -356,7 +355,9 @@ class WriteLoop:
                     size += put_writes(batch, replica.group, ready.writes)
                     stored.append((replica, ready.writes))
                 self.carry_out(replica, ready)
-        return stored, size
+        self._send_outbox()  # now, so that the followers work in parallel with this write
+        self._applier.compact_logs(replicas, batch, size)
+        return stored
 
     def _abandon(self, pending: Iterable[PendingCommand]) -> None:
         for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
@@ -463,7 +464,7 @@ class WriteLoop:
 
     # What replicas have ready
 
-    def carry_out(self, replica: Replica[PendingCommand], ready: Ready[PendingCommand] | None) -> None:
+    def carry_out(self, replica: Replica[PendingCommand], ready: Ready[PendingCommand] | None) -> None:  # noqa: C901 - one branch for each effect
         """Carry out what an event of a replica has caused, except for its writes.
 
         Sends its messages, answers reads and failed commands, announces a new leader, and schedules the group if there
@@ -473,7 +474,7 @@ class WriteLoop:
             return
         if self._outbox is not None:
             self._outbox += ready.messages
-        else:
+        elif ready.messages:
             self._post(ready.messages)
         if ready.confirmed_reads or ready.rejected_reads:
             self._answer_reads(replica, ready)
