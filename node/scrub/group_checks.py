@@ -15,7 +15,7 @@ from .steps import Checking, DamagedPart, ScrubFinding, ScrubStep, size_of
 from .sweep import COUNTED_KINDS, ENTRY_KINDS, Sweep, listed_entries
 
 PORTION_ROWS_MIN = 32
-PORTION_ROWS_MAX = 512
+PORTION_ROWS_MAX = 1_024
 PORTION_BYTES_MAX = 128 * KIB
 """Records may consist of index entries, and summing so many bytes of those takes about 5 ms."""
 

@@ -1,6 +1,6 @@
 """Verifies each record by itself: its checksum, its format, and the entries that its value must give (P15)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import groupby
 from struct import Struct
@@ -23,6 +23,7 @@ from ..statemachine.encoding import (
     decode_indexes,
     decode_row,
     encode_derived,
+    encode_derived_columns,
     is_valid_content,
     with_derived,
 )
@@ -90,7 +91,7 @@ def derive_all(deriver: Deriver, keys: Sequence[bytes], values: Sequence[bytes])
             if columns is None:
                 derived += yield from derive_each(indexes, some)
             else:
-                derived += encode_columns(columns, len(some))
+                derived += encode_derived_columns(columns, len(some))
                 yield len(some) * indexes.direct.work
     return derived
 
@@ -105,15 +106,6 @@ def derive_each(indexes: ValueDeriver, values: Sequence[bytes]) -> Sliced[list[b
         derived.append(None if entries is None else encode_derived(entries))
         yield indexes.direct.work + len(value)
     return derived
-
-
-def encode_columns(columns: Mapping[str, Sequence[bytes | None]], count: int) -> list[bytes]:
-    """`encode_derived` for each of `count` records."""
-    parts = [[b""] * count]
-    for name, values in columns.items():
-        encoded = {value: b"" if value is None else encode_derived([(name, value)]) for value in set(values)}
-        parts.append([encoded[value] for value in values])
-    return list(map(b"".join, zip(*parts, strict=True)))
 
 
 def follows_explicit(stored_entries: bytes, derived: bytes) -> bool:

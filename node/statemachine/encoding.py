@@ -15,7 +15,7 @@ change has the next one. If an operation of a branch is refused, those before it
 A FOUND row has its remaining time in place of its expiry.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
 from functools import lru_cache
 from struct import Struct, error
@@ -136,17 +136,23 @@ def _escaped_name(name: str) -> bytes:
     return escape(name.encode())
 
 
-def has_derived(content: bytes, entry: IndexEntry) -> bool:
-    """Whether a content has a derived entry, without parsing its thousands of others.
+def encode_derived_columns(columns: Mapping[str, Sequence[bytes | None]], count: int) -> list[bytes]:
+    """`encode_derived` for each of `count` records, which have at most one entry in each index.
 
-    The entry is searched with its size, which has a zero byte that no escaped name or value can imitate.
-
-    >>> content = with_derived(NO_INDEXES, encode_derived([("tag", b"ab")])) + encode_derived([("tag", b"c")])
-    >>> [has_derived(content, each) for each in [("tag", b"ab"), ("ag", b"ab"), ("tag", b"a"), ("tag", b"c")]]
-    [True, False, False, False]
+    >>> rows = encode_derived_columns({"a": [b"x", None], "b": [b"", None]}, 2)
+    >>> rows == [encode_derived([("a", b"x"), ("b", b"")]), b""]
+    True
     """
-    end = SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big")
-    return content.find(encode_derived([entry]), SIZE_BYTES, end) >= 0
+    parts = [[b""] * count]
+    for name, values in columns.items():
+        start = _escaped_name(name)
+        encoded: dict[bytes | None, bytes] = {None: b""}
+        for value in set(values):
+            if value is not None:
+                entry = start + escape(value)
+                encoded[value] = _write_size(DERIVED | len(entry)) + entry
+        parts.append([encoded[value] for value in values])
+    return list(map(b"".join, zip(*parts, strict=True)))
 
 
 def with_derived(content: bytes, entries: bytes) -> bytes:
