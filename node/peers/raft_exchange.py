@@ -7,6 +7,7 @@ of every write (docs/internals/reasons.md).
 from collections import defaultdict, deque
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Protocol
 
 import msgspec
@@ -152,7 +153,7 @@ class RaftExchange:
         """Pass what peers send to `receiver`. The transport must not begin any session before."""
         self._started_receiver, self._riders = receiver, riders
 
-    @property
+    @cached_property
     def _receiver(self) -> RaftReceiver:
         assert self._started_receiver is not None, "a session began before the exchange was started"
         return self._started_receiver

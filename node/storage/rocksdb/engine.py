@@ -49,6 +49,9 @@ GARBAGE_FILE = "garbage-estimate"
 TRANSFERS = "transfers"
 FLUSH_POLL_S = 0.02
 
+CHECKS_PER_MEMTABLE = 128
+"""How often writes ask for the memtable's size while they fill it. Asking costs a fifth as much as a small write."""
+
 
 class RocksdbEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
@@ -65,6 +68,7 @@ class RocksdbEngine:
         self._config = config or RocksdbConfig()
         self._views: dict[RocksdbView, None] = {}  # oldest first
         self._gaps = Gaps()
+        self._unchecked_bytes = 0
         self._write_lock = threading.Lock()  # held while a batch is written and counted, and while the WAL is rotated
         self._syncs = SyncThread(self._flush, self._failure)
         self._background = ThreadPoolExecutor(1, thread_name_prefix="engine-files")  # for `maintain` and `checkpoint`
@@ -143,12 +147,16 @@ class RocksdbEngine:
     def write(self, batch: WriteBatch) -> None:
         with self._write_lock, self._guard:
             if batch:
-                if self._memtable_bytes() >= 2 * self._config.write_buffer_bytes:
-                    self._rotate_log()
+                if self._unchecked_bytes * CHECKS_PER_MEMTABLE >= self._config.write_buffer_bytes:
+                    self._unchecked_bytes = 0
+                    if self._memtable_bytes() >= 2 * self._config.write_buffer_bytes:
+                        self._rotate_log()
                 native = _native(batch)
+                size = native.size_in_bytes()
+                self._unchecked_bytes += size
                 self._garbage.count(batch)
                 self._gaps.note_write(batch)
-                self._reclaimer.written_bytes += native.size_in_bytes()
+                self._reclaimer.written_bytes += size
                 self._database.write(native)
                 self._syncs.written += 1
 
