@@ -86,7 +86,7 @@ async def test_a_follower_stores_nothing_while_its_engine_would_delay_writes() -
     async with groups_cluster(1) as nodes:
         follower = nodes["n2"]
         follower.engine.backlog = 1.0
-        await pass_time(0.1)
+        await pass_time(0.2)  # the next tick measures the backlog
         written = follower.engine.stats().batches_written
         for number in range(20):
             await propose(nodes["n1"].replication, 1, set_of(b"%d" % number), request_id=b"%d" % number)
