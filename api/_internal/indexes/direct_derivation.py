@@ -48,7 +48,7 @@ class _NotOrdinary(Exception):
 class DirectDeriver:
     """Derives the entries of the indexes on one key. A call of `entries` costs `work` plus the size of the value."""
 
-    def __init__(self, outermost: MemberReader, indexes: Sequence[IndexPaths], filters: Sequence["Filter"]) -> None:
+    def __init__(self, *, outermost: MemberReader, indexes: Sequence[IndexPaths], filters: Sequence["Filter"]) -> None:
         self.work = VALUE_WORK_BYTES * len(indexes) + FILTER_WORK * len(filters)
         self._read = outermost.read
         self._indexes = [_DirectIndex(paths) for paths in indexes]

@@ -68,7 +68,7 @@ class ValueDeriver:
         )
         self._indexes = [IndexPaths(each, self._outermost) for each in definitions]
         self._filters = list({each.filter: None for each in definitions if each.filter is not None})
-        self.direct = DirectDeriver(self._outermost, self._indexes, self._filters)
+        self.direct = DirectDeriver(outermost=self._outermost, indexes=self._indexes, filters=self._filters)
         """Callers that derive many records try this first."""
 
     def entries_sliced(self, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
