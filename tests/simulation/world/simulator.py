@@ -347,7 +347,9 @@ class Simulator:
 
     async def wait_for_compaction(self) -> None:
         """Give a replica that has only just caught up the time to compact its log. `check` reports one that has not."""
-        if long_logs(self._replicas()):
+        for _ in range(3):  # background work can append a burst of entries just before a wait ends
+            if not long_logs(self._replicas()):
+                return
             await asyncio.sleep(COMPACTION_S)
             await self._wait_until_applied()  # a leader may have appended an entry meanwhile
 
