@@ -22,8 +22,8 @@ UNANSWERED_S_MAX = 10.0
 PLACE_KEPT_S = 1.0
 """A group that has not asked for this long loses its place in the line. One that waits asks at each tick."""
 
-DELAYED_COMMIT_S = 0.15
-"""Catching up is paced once a commit takes this long, plus its syncs. It may share a CPU, a disk or a link with the
+DELAY_S_MAX = 0.15
+"""Catching up is paced once a commit or a tick is this late. It may share a CPU, a disk or a link with the
 writers, and gateways begin to refuse them at twice this delay."""
 
 PACED_S = 2.0
@@ -32,7 +32,7 @@ PACED_S = 2.0
 PACED_SPEED = 1.5
 """Relative to new writes. A paced member costs little more than any follower, and needs twice its absence."""
 
-EXTRA_INTERVAL_S = 1.0
+EXTRA_INTERVAL_S = 2.0
 """A paced peer gets one extra message in this time, so that groups without writes catch up too."""
 
 

@@ -17,6 +17,7 @@ from ..peers.bandwidth import can_send
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent
 from ..raft.standing import Standing
 from ..replication.replication import Replication
+from ..snapshots import table_walk
 from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
 from ..snapshots.pace import FACTOR_MIN
 
@@ -31,12 +32,15 @@ MISSED_SHARE_MIN = 1 / 16
 snapshot, however slow its replay seems at the moment."""
 
 SNAPSHOT_BYTES_PER_S = 4 * MIB
-"""What a busy node is expected to copy, uncompressed."""
+"""What a busy node is expected to copy as table files, uncompressed. Row by row, it is no faster than a replay."""
 
 WRITTEN_SHARE_MAX = 0.25
 """Of that rate. Changed rows are larger than their entries, and writers are throttled if they outrun the snapshot."""
 
-LINK_TEST_VALID_S = 20.0
+LINK_HEADROOM = 1.25
+LINK_TEST_VALID_S = 12.0
+"""A test delays the peer's requests on a slow link, so one serves all its groups for a while."""
+
 REQUEST_S_MAX = 1.0
 
 
@@ -49,8 +53,8 @@ class Lag(NamedTuple):
 
 def quicker_by_snapshot(
     before: Mapping[int, Lag], after: Mapping[int, Lag], elapsed_s: float, snapshot_bytes_per_s: float
-) -> list[int]:
-    """The groups of one peer for which a snapshot saves time, the greatest saving first.
+) -> dict[int, float]:
+    """The groups of one peer for which a snapshot saves time, each with the rate that it must exceed, lowest first.
 
     Its groups share its CPU, so a replay costs the time that it would take at their combined speed. A peer that gains
     no ground would be outrun in a snapshot too.
@@ -58,16 +62,16 @@ def quicker_by_snapshot(
     lags = {group: lag for group, lag in after.items() if group in before}
     gained_bytes = sum(before[group].log_bytes - lag.log_bytes for group, lag in lags.items())
     if gained_bytes <= 0:
-        return []
+        return {}
     replay_s = {group: lag.log_bytes * elapsed_s / gained_bytes for group, lag in lags.items()}
     if sum(replay_s.values()) < REPLAY_S_MIN:
-        return []
-    saved_s = {
-        group: replay_s[group] - lag.disk_bytes / snapshot_bytes_per_s
+        return {}
+    break_even = sorted(
+        (lag.disk_bytes / replay_s[group], group)
         for group, lag in lags.items()
-        if lag.log_bytes >= MISSED_SHARE_MIN * lag.disk_bytes
-    }
-    return sorted((group for group in saved_s if saved_s[group] > 0), key=saved_s.__getitem__, reverse=True)
+        if lag.log_bytes > MISSED_SHARE_MIN * lag.disk_bytes
+    )
+    return {group: rate for rate, group in break_even if rate < snapshot_bytes_per_s}
 
 
 class SnapshotAdvisor:
@@ -84,8 +88,8 @@ class SnapshotAdvisor:
         self._exchange = exchange
         self._installer = installer
         self._bytes_per_s = min(SNAPSHOT_BYTES_PER_S, FACTOR_MIN * (self._settings.snapshot_bytes_per_s_max or inf))
-        self._link_tests: dict[str, tuple[float, bool]] = {}
-        """The time and the result of the last test, by peer."""
+        self._link_tests: dict[str, tuple[float, float]] = {}
+        """The time of the last test and the rate that it has proven, by peer."""
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -95,9 +99,10 @@ class SnapshotAdvisor:
             await self._clock.sleep(INTERVAL_S)
             after, now = self._lags(), self._clock.now()
             for peer, lags in after.items():
-                for group in quicker_by_snapshot(before.get(peer, {}), lags, now - began_at, self._bytes_per_s):
-                    if self._is_safe(group, peer) and await self._is_link_fast(peer):
-                        await self._advise(group, peer)
+                quicker = quicker_by_snapshot(before.get(peer, {}), lags, now - began_at, self._bytes_per_s)
+                for group, bytes_per_s in quicker.items():
+                    if self._sends_tables(lags[group]):
+                        await self._advise(group, peer, bytes_per_s)
             before, began_at = after, now
 
     def _lags(self) -> dict[str, dict[int, Lag]]:
@@ -114,6 +119,9 @@ class SnapshotAdvisor:
                     lags[peer][group] = Lag(missed_bytes, self._replica_set.disk_bytes(group))
         return lags
 
+    def _sends_tables(self, lag: Lag) -> bool:
+        return self._replica_set.engine.tables is not None and lag.disk_bytes >= table_walk.REPLICA_BYTES_MIN
+
     def _is_safe(self, group: int, peer: str) -> bool:
         """Whether the group can do without the peer's rows, and writes will not outrun the snapshot."""
         replica_set, now = self._replica_set, self._clock.now()
@@ -129,19 +137,30 @@ class SnapshotAdvisor:
             and self._traffic.write_rate(replica) <= WRITTEN_SHARE_MAX * self._bytes_per_s
         )
 
-    async def _is_link_fast(self, peer: str) -> bool:
+    async def _link_carries(self, peer: str, bytes_per_s: float) -> bool:
         """If the link is what slows the replay, the larger snapshot would take even longer."""
-        tested_at, is_fast = self._link_tests.get(peer, (-inf, False))
+        tested_at, proven = self._link_tests.get(peer, (-inf, 0.0))
         if self._clock.now() - tested_at >= LINK_TEST_VALID_S:
-            is_fast = await can_send(self._exchange, [peer], self._bytes_per_s, self._settings.timeout_factor)
-            self._link_tests[peer] = (self._clock.now(), is_fast)
-        return is_fast
+            tested = LINK_HEADROOM * bytes_per_s
+            proven = tested if await can_send(self._exchange, [peer], tested, self._settings.timeout_factor) else 0.0
+            self._link_tests[peer] = (self._clock.now(), proven)
+        return bytes_per_s <= proven
 
-    async def _advise(self, group: int, peer: str) -> None:
+    async def _advise(self, group: int, peer: str, break_even_bytes_per_s: float) -> None:
+        if not self._is_safe(group, peer):
+            return
+        write_rate = self._traffic.write_rate(self._replica_set.replicas[group])
+        if not await self._link_carries(peer, max(break_even_bytes_per_s, write_rate / WRITTEN_SHARE_MAX)):
+            return
         if not self._is_safe(group, peer):  # a voter may have failed during the test
             return
         disk_bytes = self._replica_set.disk_bytes(group)
-        advice = SnapshotAdvice(group=group, leader=self._settings.node.id, disk_bytes=disk_bytes)
+        advice = SnapshotAdvice(
+            group=group,
+            leader=self._settings.node.id,
+            disk_bytes=disk_bytes,
+            table_engine=self._replica_set.engine.name,
+        )
         with suppress(RequestNotSent, RequestLost):  # the next round repeats it
             await self._exchange.request(peer, Request(snapshot_advice=advice), REQUEST_S_MAX)
 
@@ -150,6 +169,8 @@ class SnapshotAdvisor:
         advice, installer = request.snapshot_advice, self._installer
         replica = self._replica_set.replicas.get(advice.group)
         if replica is None or replica.leader != advice.leader:
+            return Reply()
+        if advice.table_engine != self._replica_set.engine.name or not installer.accepts_tables(advice.group):
             return Reply()
         is_behind = replica.standing_of(replica.node_id, self._clock.now()) is Standing.BEHIND
         has_slot = len(installer.counts.running) + installer.queued < INSTALLS_MAX

@@ -22,11 +22,11 @@ from ...ring.feature_levels import (
 )
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
-from ..raft.catch_up import DELAYED_COMMIT_S, PACED_S
+from ..raft.catch_up import DELAY_S_MAX, PACED_S
 from ..raft.log import BYTES_IN_MEMORY_MAX
 from ..raft.replica import QUIET_S_MIN, Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
-from ..raft.support import SYNCS_PER_RESPONSE, DiskRoom, Support
+from ..raft.support import DiskRoom, Support
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_iteration
 from ..runtime.histogram import Histogram
@@ -343,14 +343,14 @@ class Replication:
             self.log_clocks.tick(now)
             self.instant_sweeper.tick(now)
             self._tick_transactions(now)
-            self._tick_congestion(now)
+            self._tick_congestion(now - due_at, now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
 
-    def _tick_congestion(self, now: float) -> None:
+    def _tick_congestion(self, late_s: float, now: float) -> None:
         support, waited_s = self._support, self.admission.longest_wait_s(now)
         self.transfers.is_congested = waited_s > CONGESTED_S
-        if waited_s > DELAYED_COMMIT_S * support.timeout_factor + SYNCS_PER_RESPONSE * support.usual_sync_s:
+        if max(waited_s, late_s) > DELAY_S_MAX * support.timeout_factor:
             support.writers_delayed_until = now + PACED_S
 
     def _tick_stuck_sync(self, now: float) -> None:

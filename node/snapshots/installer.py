@@ -214,12 +214,14 @@ class SnapshotInstaller:
         if self._disk_reserve.is_short:
             need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
 
+    def accepts_tables(self, group: int) -> bool:
+        """On a full disk, there may be no room for the flush that table files need."""
+        return not self._disk_reserve.is_short and self._replica_set.replicas[group].support.usual_sync_s <= SYNC_S_MAX
+
     def _choose_tables(self, installation: Installation) -> None:
-        """Ask for table files if possible. On a full disk, there may be no room for the flush that they need."""
+        """Ask for table files if possible."""
         group, tables = installation.group, self._engine.tables
-        if tables is None or self._needs[group].has_table_failed or self._disk_reserve.is_short:
-            return
-        if self._replica_set.replicas[group].support.usual_sync_s <= SYNC_S_MAX:
+        if tables is not None and self.accepts_tables(group) and not self._needs[group].has_table_failed:
             installation.table_engine = self._engine.name
             self._receivers[group] = TableReceiver(tables, partial(self._check_replica, installation))
 
@@ -243,7 +245,7 @@ class SnapshotInstaller:
         if not chunk.is_outrun:
             installation.outrun_since = None
         elif installation.is_repair_only and not chunk.is_last:
-            raise InstallAborted("it is no longer a repair, and writes outrun it")
+            raise InstallAborted("writes outrun it, and its slot must stay free for repairs")
         elif installation.outrun_since is None:
             installation.outrun_since = self._clock.now()
             self._log.outrun(installation)

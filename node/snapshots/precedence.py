@@ -38,6 +38,12 @@ class Precedence:
         joining = {node.id for node in topology.nodes if node.state is NodeState.JOINING}
         return bool(lost - joining) and len(voters) - len(failed) < len(topology.targets_of(group))
 
+    def may_pass_moves(self, group: int, target: str, now: float) -> bool:
+        """Whether the transfer need not wait for outrun moves: it is a repair, or adds a voter that the group lacks."""
+        voters, topology = self._replicas[group].configuration.voting_nodes, self._membership_changes.topology
+        is_short = topology is not None and len(voters) < len(topology.targets_of(group))
+        return is_short or self.is_repair(group, target, now)
+
     def are_writers_delayed(self, group: int, now: float) -> bool:
         """Whether writes queue up on this node, as they do when transfers take the bandwidth of its followers."""
         admission, support = self._admission, self._replicas[group].support

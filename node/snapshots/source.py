@@ -239,13 +239,13 @@ class SnapshotSource:
 
     def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
         """Raises SnapshotRefused if a new copy must wait. A repair never waits for outrun moves, which may not end."""
-        is_repair = self._precedence.is_repair(request.group, peer_id, self._clock.now())
-        if request.is_repair_only and not is_repair:
+        may_pass = self._precedence.may_pass_moves(request.group, peer_id, self._clock.now())
+        if request.is_repair_only and not may_pass:
             raise SnapshotRefused(SnapshotRefusal.BUSY, "the target has room only for a repair")
         waiting = [
             served
             for served in self._copies.values()
-            if served.kept_until is not None or (is_repair and served.race.is_outrun and not served.is_repair)
+            if served.kept_until is not None or (may_pass and served.race.is_outrun and not served.is_repair)
         ]
         if len(self._copies) - len(waiting) >= STREAMS_MAX:
             raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")

@@ -11,17 +11,21 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft import catch_up
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.rebalance import snapshot_advice
+from ringhold.node.snapshots import installer, table_walk
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("obstacle", ["none", "slow link", "little space", "another voter is down"])
+@pytest.mark.parametrize("obstacle", ["none", "no table files", "slow link", "little space", "another voter is down"])
 def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With an obstacle, the replica keeps its rows and catches up from the log."""
     monkeypatch.setattr(machines, "LOG", LogBounds(bytes_max=64 * KIB))
     monkeypatch.setattr(machines, "SNAPSHOT_BYTES_PER_S_MAX", 0)
+    monkeypatch.setattr(machines, "HAS_TABLES", True)
+    monkeypatch.setattr(table_walk, "REPLICA_BYTES_MIN", 4 * MIB if obstacle == "no table files" else 0)
+    monkeypatch.setattr(installer, "SYNC_S_MAX", 1.0)
     monkeypatch.setattr(catch_up, "WINDOW_MESSAGES", 1)
     monkeypatch.setattr(snapshot_advice, "INTERVAL_S", 1.0)
     monkeypatch.setattr(snapshot_advice, "REPLAY_S_MIN", 1.0)
@@ -39,7 +43,7 @@ def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytes
         await pass_time(13)  # until the burst no longer counts as the write rate
         missed = leading.commit_index
         if obstacle == "slow link":
-            cluster.simulator.network.bytes_per_s = {late.name: 2 * MIB}
+            cluster.simulator.network.bytes_per_s = {late.name: 300 * KIB}
         if obstacle == "little space":
             late.device.free_bytes = 4 * MIB
         late.boot()
@@ -48,8 +52,8 @@ def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytes
         write_loop.suspend(group)  # virtual time has no CPU cost, so the test paces the replay
         for step in range(60):
             late.process.run(write_loop.store_once, group)
-            await pass_time(0.3)
-            if obstacle == "another voter is down" and step == 1:
+            await pass_time(0.6)
+            if obstacle == "another voter is down" and step == 0:
                 await other.stop()
             if replica.applied_index >= missed:
                 break

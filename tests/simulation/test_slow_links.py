@@ -16,15 +16,17 @@ from support.virtual_time import pass_time
 
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.node import RunningNode
+from ringhold.node.peers.transport import SnapshotRefused
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.replication import link_health
 from ringhold.node.snapshots import installer, race, snapshots, source
 from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import group_of_partition
+from ringhold.ring.topology import Topology, group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -282,7 +284,9 @@ def test_a_joiner_that_can_follow_but_not_lead_hands_back() -> None:
     run_without_faults(scenario)
 
 
-@pytest.mark.parametrize(("call", "link_mib"), [("set", 1.5), ("get", 1.5), ("set", 4)])
+@pytest.mark.parametrize(
+    ("call", "link_mib"), [("set", 1.5), pytest.param("get", 1.5, marks=pytest.mark.exhaustive), ("set", 4)]
+)
 def test_a_joiner_gets_a_busy_partition_only_if_its_link_can_lead_it(call: str, link_mib: float) -> None:
     """The leader sends 2 MiB/s. No call is late, neither during the test of the link nor afterwards."""
 
@@ -340,5 +344,25 @@ def test_catching_up_is_paced_while_writers_are_delayed(is_needed: bool) -> None
             if is_needed and number == 8:
                 await other.stop()
         assert replica.entries_behind(late.node_id) in (range(1) if is_needed else range(5, 24))
+
+    run_without_faults(scenario)
+
+
+def test_a_group_with_too_few_voters_gets_the_slot_for_repairs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its transfer passes outrun moves, although it is no repair and throttles no writers."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(2)
+        leader = leader_first(cluster, 0)[0]
+        group, replication = group_of_partition(0), leader.node.replication
+        request = SnapshotRequest(group=group, is_repair_only=True)
+        with pytest.raises(SnapshotRefused, match="only for a repair"):
+            leader.node.snapshots.source._make_room("a learner", request)
+        targets = (*cluster.topology.targets_of(group), "a learner")
+        with monkeypatch.context() as patch:
+            patch.setattr(Topology, "targets_of", lambda *_: targets)
+            leader.node.snapshots.source._make_room("a learner", request)
+            assert not Precedence(replication).is_repair(group, "a learner", leader.clock.now())
 
     run_without_faults(scenario)

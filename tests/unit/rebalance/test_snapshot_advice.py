@@ -20,4 +20,4 @@ def test_a_snapshot_must_save_time(groups, expected):
     """The groups of a peer replay at their combined speed."""
     before = {group: Lag(lag, size) for group, (lag, _, size) in enumerate(groups)}
     after = {group: Lag(lag, size) for group, (_, lag, size) in enumerate(groups)}
-    assert quicker_by_snapshot(before, after, 1.0, 4) == expected
+    assert list(quicker_by_snapshot(before, after, 1.0, 4)) == expected

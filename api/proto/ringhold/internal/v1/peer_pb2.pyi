@@ -358,14 +358,16 @@ class Request(_message.Message):
     def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ..., padding: _Optional[bytes] = ..., snapshot_advice: _Optional[_Union[SnapshotAdvice, _Mapping]] = ...) -> None: ...
 
 class SnapshotAdvice(_message.Message):
-    __slots__ = ("group", "leader", "disk_bytes")
+    __slots__ = ("group", "leader", "disk_bytes", "table_engine")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TABLE_ENGINE_FIELD_NUMBER: _ClassVar[int]
     group: int
     leader: str
     disk_bytes: int
-    def __init__(self, group: _Optional[int] = ..., leader: _Optional[str] = ..., disk_bytes: _Optional[int] = ...) -> None: ...
+    table_engine: str
+    def __init__(self, group: _Optional[int] = ..., leader: _Optional[str] = ..., disk_bytes: _Optional[int] = ..., table_engine: _Optional[str] = ...) -> None: ...
 
 class RelayRequest(_message.Message):
     __slots__ = ("node_id", "request")
