@@ -5,14 +5,12 @@ from contextlib import AsyncExitStack
 
 import pytest
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
-from support.relay import relay_to
+from support.relay import RAFT_HANDSHAKE, relay_to
 from support.releases import FORMAT_5
 
 from ringhold import Client
 
 pytestmark = pytest.mark.exhaustive
-
-RAFT_HANDSHAKE = b"GET /raft/v1 "
 
 
 def restart_without_the_log(nodes, relays, release):

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
 
 READ_BYTES = 64 * 1024
+RAFT_HANDSHAKE = b"GET /raft/v1 "
 
 
 class Relay:

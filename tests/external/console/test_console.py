@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 from external.console.browser import NARROW, WIDE, chromium, sign_in
+from external.console.lagging import relayed_cluster
 from external.console.shop import PAGES, Shop, running_shop
 from playwright.sync_api import Browser, Page, expect
 
@@ -327,7 +328,7 @@ def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
     """First another node, then the one that serves the page and a watch. Both recover by themselves."""
     serving, other = shop.nodes[0], shop.nodes[2]
     other.kill()
-    expect(page.locator("#health")).to_contain_text(re.compile("does not answer: node-3.*Start the node", re.DOTALL))
+    expect(page.locator("#health")).to_contain_text(re.compile("does not answer: node-3.*Start it again", re.DOTALL))
     expect(page.locator("#health")).to_contain_text("after 10m")
     check_looks(page)
     other.start()
@@ -346,6 +347,21 @@ def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
     expect(page.locator("#connection")).to_be_hidden()
     expect(page.locator("#health-title")).to_have_text("Healthy")
     expect(watch.locator("#watch tbody .key")).to_have_text(["meanwhile:down", "meanwhile:before"])
+
+
+def test_a_lagging_node_is_marked_until_it_has_caught_up(browser: Browser, tmp_path: Path) -> None:
+    """The overview says how far it is behind."""
+    with relayed_cluster(tmp_path) as cluster, browser.new_context(viewport=WIDE) as context:
+        page = context.new_page()
+        marked = page.get_by_role("row").filter(has=page.get_by_text("behind", exact=True))
+        with cluster.last_node_behind():
+            page.goto(f"http://{cluster.nodes[0].http}/")
+            expect(page.locator("#health")).to_contain_text(re.compile(r"catching up: node-3 \(\d+ log entr"))
+            expect(page.locator("#health-title")).to_contain_text("Degraded")
+            expect(marked).to_contain_text("node-3")
+            check_looks(page)
+        expect(page.locator("#health-title")).to_have_text("Healthy")
+        expect(marked).to_have_count(0)
 
 
 def test_signing_out_says_how_far_it_has_reached(page: Page, shop: Shop) -> None:
