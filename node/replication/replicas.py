@@ -289,6 +289,7 @@ class ReplicaSet:
         record = ReplicaRecord(status=HEALTHY, replica_id=replica.replica_id)
         put_replica_record(batch, group, record)
         batch.put(keyspace.state_key(group), add_checksum(state.SerializeToString()))
+        batch.delete(keyspace.SWEEP_KEY)  # the state may be the same as that of the old rows
         self._engine.write(batch)
         self.records[group] = record
         self._applier.state_machines[group] = state_machine

@@ -29,8 +29,8 @@ def portion_rows(bytes_per_s: int) -> int:
 def check_group(checking: Checking, sweep: Sweep, rows_max: int = PORTION_ROWS_MAX) -> Sliced[None]:
     """Continue a sweep to its end. The caller must pass every write to `Sweep.follow`."""
     with closing(checking.open_view()) as view:
-        step = check_state(view, sweep.group)
-    yield checking.report(step)
+        state_step = check_state(view, sweep.group)
+    yield checking.report(state_step)
     while sweep.kinds:
         kind = sweep.kinds[0]
         check_portion = check_entry_portion if kind in ENTRY_KINDS else check_row_portion

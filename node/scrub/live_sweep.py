@@ -4,8 +4,8 @@ from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import WriteLoop
 from ..storage.checksums import HEADER_BYTES
 from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import state_key
-from .sweep import SWEEP_KEY, Sweep
+from ..storage.keyspace import SWEEP_KEY, state_key
+from .sweep import Sweep
 
 
 class LiveSweep:

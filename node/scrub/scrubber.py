@@ -25,13 +25,13 @@ from ..runtime.clock import Clock
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import WriteBatch
+from ..storage.keyspace import SWEEP_KEY
 from ..storage.replica_records import GONE, HEALTHY
 from .group_checks import check_group, portion_rows
 from .live_sweep import LiveSweep
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, ScrubPass, ScrubRecord, Stage
 from .steps import Checking, DamagedPart, ScrubFinding, ScrubStep
-from .sweep import SWEEP_KEY
 
 FIRST_PASS_DELAY_S = 60.0
 """The time from the start of the process to the first scrub in the background."""

@@ -17,10 +17,8 @@ from ..statemachine.encoding import DERIVED, EXPIRING_ROW, NUMBER_BYTES, SIZE_BY
 from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import EngineView, Reader, Row
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, kind_range, node_key, prefix
-from .steps import occupied
-
-SWEEP_KEY = node_key("scrub-sweep")
+from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, kind_range, prefix
+from .steps import occupied, size_of
 
 ENTRY_KINDS = (Kind.INDEX, Kind.EXPIRY)
 COUNTED_KINDS = (Kind.ROW, Kind.PREPARED, Kind.DECISION, Kind.CLAIM, Kind.POSTPONED)
@@ -28,7 +26,7 @@ SWEPT_KINDS = (Kind.ROW, *ENTRY_KINDS, Kind.DEDUPE, Kind.HISTORY, Kind.CATALOG, 
 """In the order of reading. Records must precede their entries."""
 
 BUCKETS = 64
-"""Each has its own sum. More would save lookups after a mismatch, but every write to the replica stores all sums."""
+"""The number of sums, a power of two. More would save lookups after a mismatch, but every write stores all sums."""
 
 SEARCHED_ENTRIES_MAX = 1_000_000
 """A search covers only as many mismatched buckets as hold this many entries, and at least one."""
@@ -38,7 +36,10 @@ FOLLOWED_ENTRIES_MAX = 2 * SLICE_WORK_MAX // ENTRY_WORK
 
 Unsigned: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 
+_BUCKET_MASK = BUCKETS - 1
+_SIZE_MASK = DERIVED - 1
 _read_size = Struct(">I").unpack_from
+_ROW_KIND = slice(HEADER_BYTES, HEADER_BYTES + 1)
 _EXPIRING = EXPIRING_ROW[0]
 
 
@@ -105,14 +106,15 @@ class Sweep(msgspec.Struct):
         """Adding an entry again removes it."""
         sums = self.sums
         for digest in map(xxh3_64_intdigest, entries):
-            sums[digest % BUCKETS] ^= digest
+            sums[digest & _BUCKET_MASK] ^= digest
 
     def _count_rows(self, rows: Sequence[Row], sign: int = 1) -> None:
         """Count rows of the current kind as `GroupState` does."""
-        size = sum([len(stored) for _, stored in rows])
         if self.kinds[0] is Kind.ROW:
-            size += sum([len(key) for key, _ in rows]) - len(rows) * (PREFIX_BYTES + ENTRIES_AT)
-            size -= NUMBER_BYTES * sum([stored.startswith(EXPIRING_ROW, HEADER_BYTES) for _, stored in rows])
+            size = size_of(rows) - len(rows) * (PREFIX_BYTES + ENTRIES_AT)
+            size -= NUMBER_BYTES * [stored[_ROW_KIND] for _, stored in rows].count(EXPIRING_ROW)
+        else:
+            size = sum([len(stored) for _, stored in rows])
         self.count += sign * len(rows)
         self.size += sign * size
 
@@ -138,7 +140,7 @@ class Sweep(msgspec.Struct):
     def suspects(self, entries: Iterable[bytes]) -> list[bytes]:
         """The entries that the search must look up."""
         buckets = self.searched_buckets
-        return sorted([entry for entry in entries if xxh3_64_intdigest(entry) % BUCKETS in buckets])
+        return sorted([entry for entry in entries if xxh3_64_intdigest(entry) & _BUCKET_MASK in buckets])
 
     def _has_read(self, stored_key: bytes) -> bool:
         if stored_key[0] != self.kinds[0]:
@@ -209,7 +211,7 @@ def listed_entries(group: int, records: Iterable[Row]) -> set[bytes]:
             continue
         key = stored_key[PREFIX_BYTES:]
         while (start := position + SIZE_BYTES) < end:
-            position = start + _read_size(stored, position)[0] % DERIVED
+            position = start + (_read_size(stored, position)[0] & _SIZE_MASK)
             entries.add(index_prefix + stored[start:position] + key)
         if stored[HEADER_BYTES] == _EXPIRING:
             entries.add(expiry_prefix + stored[-NUMBER_BYTES:] + key)

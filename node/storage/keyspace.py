@@ -130,6 +130,10 @@ def node_key(name: str) -> bytes:
     return _NODE + name.encode()
 
 
+SWEEP_KEY = node_key("scrub-sweep")
+"""The background scrub's sums of one replica. Whatever replaces rows outside of the write loop must delete it."""
+
+
 def state_key(group: int) -> bytes:
     return (_STATE | group).to_bytes(5, "big")
 

@@ -10,6 +10,7 @@ from support.simulated_cluster import cluster
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import DropIndexRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
 from ringhold.node.indexes import builder
 from ringhold.node.scrub import group_checks
 from ringhold.node.scrub.sweep import Sweep
@@ -34,6 +35,8 @@ async def test_builds_drops_and_claims_cause_no_search(monkeypatch):
         async def write():
             for number in count(20):
                 await store(node, {b"{p}%d" % (number * 7 % 23): number if number % 4 else None})
+                if number % 9 == 0:
+                    await node.gateway.delete_range(DeleteRangeRequest(prefix=b"{p}2"), soon(node))
                 await pass_time(0.03)
 
         async def change_the_index():

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 from support.damage import flip_bit, replace
+from support.groups_cluster import groups_cluster
 from support.rows import command_of
 from support.scrubbing import damage_in, steps_of
 from support.single_node_groups import leading_groups, open_groups
@@ -16,14 +17,14 @@ from ringhold.node.scrub import group_checks, steps
 from ringhold.node.scrub import sweep as sweeps
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPass, ScrubPosition, ScrubRecord, Stage
-from ringhold.node.scrub.sweep import SWEEP_KEY, Sweep
+from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine.catalog import encode_index_command
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES
 from ringhold.node.statemachine.operations import encode_delete, encode_set, parse_command
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
-from ringhold.node.storage.keyspace import Bounds, Kind
+from ringhold.node.storage.keyspace import SWEEP_KEY, Bounds, Kind
 from ringhold.node.storage.memory import MemoryEngine
 
 LONG_TTL_MS = 10**9
@@ -48,7 +49,7 @@ async def write_randomly(replication, rng):
     operations = []
     for _ in range(3):
         key = b"%c%d" % (rng.choice(b"akkz"), rng.randrange(8))
-        explicit = [("e", rng.choice([b"", b"y", b"z"])) for _ in range(rng.randrange(3))]
+        explicit = [("e", rng.choice([b"", b"y", bytes(200)])) for _ in range(rng.randrange(3))]
         ttl_ms = rng.choice([0, 1, LONG_TTL_MS // 2, LONG_TTL_MS])
         written = encode_set(key, b'{"a":%d}' % rng.randrange(200), explicit, ttl_ms=ttl_ms)
         operations.append(encode_delete(key) if rng.random() < 0.3 else written)
@@ -235,3 +236,35 @@ async def test_a_position_without_usable_sums_continues_at_the_start_of_its_part
         await end_tasks([running])
         assert scrubs.damage_found == 1 + (stored == b"damaged")
         assert (engine.get(SWEEP_KEY), replication.write_loop.before_write) == (None, [])
+
+
+@pytest.mark.usefixtures("small_portions_at_once")
+@virtual_time
+async def test_a_rebuilt_replica_is_not_blamed_for_its_old_rows_after_a_crash(monkeypatch):
+    """The snapshot of an idle partition has the same state as before, and the scrub pauses during its transfer."""
+    monkeypatch.setattr("ringhold.node.scrub.scrubber.SAVE_INTERVAL_S", 0)
+
+    def is_recounting(sweep):
+        return sweep.is_search and sweep.count
+
+    async with groups_cluster(GROUP) as nodes:
+        await load(nodes["n1"].replication, 3)
+        await eventually(nodes.is_settled)
+        engine, replication = nodes["n2"].engine, nodes["n2"].replication
+        state, record = load_state(engine, GROUP), engine.get(row(b"k1"))
+        replace(engine, row(b"k1"), None)
+        running = asyncio.ensure_future(started(engine, replication).run())
+        await eventually(lambda: (stored := engine.get(SWEEP_KEY)) and is_recounting(Sweep.decode(stored)))
+        await end_tasks([running])
+
+        replication.replica_set.begin_install(GROUP)
+        replace(engine, row(b"k1"), record)
+        replication.replica_set.finish_install(GROUP, state)
+        await engine.sync()
+        nodes.crash("n2")
+        nodes.restart("n2")
+        scrubs = started(nodes["n2"].engine, nodes["n2"].replication)
+        running = asyncio.ensure_future(scrubs.run())
+        await eventually(lambda: scrubs.last_pass_age_s)
+        await end_tasks([running])
+        assert scrubs.damage_found == 0
