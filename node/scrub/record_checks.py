@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import groupby
 from struct import Struct
 from struct import error as struct_error
 
@@ -50,6 +49,8 @@ def check_records(catalog: Outline | None, rows: Sequence[Row]) -> Sliced[list[S
         # Most records have exactly the entries that a write would derive now, and need not be taken apart.
         entries, values = parts
         expected = yield from derive_all(catalog.deriver, [key[PREFIX_BYTES:] for key, _ in rows], values)
+        if entries == expected:
+            return []
         unusual = [
             (row, derived)
             for row, found, derived in zip(rows, entries, expected, strict=True)
@@ -82,8 +83,8 @@ def split_records(rows: Sequence[Row]) -> tuple[list[bytes], list[bytes]] | None
 def derive_all(deriver: Deriver, keys: Sequence[bytes], values: Sequence[bytes]) -> Sliced[list[bytes | None]]:
     """The encoded entries that a write would give each record; None where it would be refused."""
     derived: list[bytes | None] = []
-    for indexes, run in groupby(map(deriver.on_key, keys)):
-        end = len(derived) + len(list(run))
+    for indexes, length in deriver.runs(keys):
+        end = len(derived) + length
         count = per_slice(FIELD_WORK * max(1, indexes.direct.field_count))
         for start in range(len(derived), end, count):
             some = values[start : min(start + count, end)]

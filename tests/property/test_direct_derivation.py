@@ -2,7 +2,7 @@
 
 import json
 from decimal import Decimal
-from itertools import product
+from itertools import combinations, product
 from random import Random
 
 import pytest
@@ -48,6 +48,18 @@ def test_columns_equal_the_general_entries(seeds: int) -> None:
             assert entries == deriver.entries(b"k", value), value
             compared += len(entries)
     assert compared > seeds // 5
+
+
+@pytest.mark.parametrize("value", [b"", b"1", b' {"a":1}', b'{"a":"\0"}', b'{"b":' * 70 + b"1" + b"}" * 70])
+def test_one_unusual_record_prevents_columns(value: bytes) -> None:
+    direct = Deriver([IndexDefinition.parse("i", b"", ["a"])]).on_key(b"k").direct
+    assert direct.columns([b'{"a":1}', value]) is None
+
+
+def test_runs_give_each_key_its_indexes() -> None:
+    deriver = Deriver([IndexDefinition.parse(name, name.encode(), ["a"]) for name in ("b", "bb", "d")])
+    for keys in combinations([b"a", b"b", b"ba", b"bb", b"bc", b"c", b"d", b"d1", b"d2", b"e"], 3):
+        assert [each for each, length in deriver.runs(keys) for _ in range(length)] == list(map(deriver.on_key, keys))
 
 
 def test_largest_ordinary_record_is_within_the_first_limits() -> None:

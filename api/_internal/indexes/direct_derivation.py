@@ -51,6 +51,7 @@ class DirectDeriver:
     def __init__(self, *, outermost: MemberReader, indexes: Sequence[IndexPaths], filters: Sequence["Filter"]) -> None:
         self.work = VALUE_WORK_BYTES * len(indexes) + FILTER_WORK * len(filters)
         self._read = outermost.read
+        self._read_all = outermost.read_all
         self._indexes = [_DirectIndex(paths) for paths in indexes]
         self._filters = filters
         fields = [field for paths in indexes for field in paths.definition.fields]
@@ -80,12 +81,13 @@ class DirectDeriver:
         """
         if not self._indexes:
             return {}
-        if not self._has_columns or max(map(len, values)) > RECORD_BYTES_MAX or any(map(is_too_deep, values)):
+        if not self._has_columns or max(map(len, values)) > RECORD_BYTES_MAX:
             return None
-        if {value[:1] for value in values} != {b"{"}:
+        not_flat = [value for value in values if value.rfind(_OBJECT) != 0 or _ARRAY in value]
+        if any(value[:1] != b"{" or is_too_deep(value) for value in not_flat):
             return None
         try:
-            members = [self._read(value if value.isascii() else value.decode()) for value in values]
+            members = self._read_all([value if value.isascii() else value.decode() for value in values])
             return dict([index.column(members) for index in self._indexes])
         except (_NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError):
             return None
@@ -151,9 +153,8 @@ class _DirectIndex:
         """The name, and the entry of each record. Equal texts are encoded once. Raises as `add_entries`."""
         by_field = []
         for field, position, first, _ in self._fields:
-            texts = [
-                first.text_in(each) if each[position] is MISSING_MEMBER else bytes(each[position]) for each in records
-            ]
+            members = [first.text_in(each) if each[position] is MISSING_MEMBER else each[position] for each in records]
+            texts = b"\0".join(members).split(b"\0")  # faster than `bytes` for each, and JSON has no zero byte
             distinct = set(texts)
             if max(map(len, distinct)) > SHORT_TEXT_BYTES or _ARRAY in [text[0] for text in distinct]:
                 raise _NotOrdinary

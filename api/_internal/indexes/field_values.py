@@ -67,6 +67,10 @@ class MemberReader:
         """Raises msgspec.DecodeError."""
         return astuple(self._decode(text))
 
+    def read_all(self, texts: Iterable[bytes | str]) -> list[Sequence[Raw]]:
+        """`read` for many objects, with the loop in C."""
+        return list(map(astuple, map(self._decode, texts)))
+
 
 class Lookup(NamedTuple):
     """One step of a path: where a `MemberReader` has its names, and the text that counts if the object has none."""

@@ -5,6 +5,7 @@ The entries that a version of the rules gives must never change, because they ar
 
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
+from itertools import groupby
 
 import msgspec
 from msgspec import Raw
@@ -57,6 +58,12 @@ class Deriver:
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = _value_deriver_of(*self._table.on_key(prefix))
         return self._by_prefix[prefix]
+
+    def runs(self, keys: Sequence[bytes]) -> list[tuple["ValueDeriver", int]]:
+        """`on_key` for ascending keys: each result, with the number of consecutive keys that have it."""
+        if keys and self._table.is_uniform(keys[0], keys[-1]):
+            return [(self.on_key(keys[0]), len(keys))]
+        return [(indexes, len(list(run))) for indexes, run in groupby(map(self.on_key, keys))]
 
 
 class ValueDeriver:

@@ -37,6 +37,16 @@ class PrefixTable(Generic[Item]):
             prefix = self._parents[prefix]
         return prefix
 
+    def is_uniform(self, first: bytes, last: bytes) -> bool:
+        """Whether no prefix begins or ends between two keys, so that all keys between them have the same items.
+
+        >>> table = PrefixTable([(b"b", 1)])
+        >>> table.is_uniform(b"b1", b"b2"), table.is_uniform(b"b1", b"c"), table.is_uniform(b"a", b"c")
+        (True, False, False)
+        """
+        begins_between = bisect_right(self.prefixes, first) != bisect_right(self.prefixes, last)
+        return not begins_between and last.startswith(self.longest(first))
+
     def on_key(self, key: bytes) -> list[Item]:
         """In the order in which the items were given."""
         prefix = self.longest(key)
