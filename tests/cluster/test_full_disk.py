@@ -1,6 +1,7 @@
 """A node on a real device that is full starts, serves reads and deletes, and recovers."""
 
 import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -81,3 +82,56 @@ def test_another_program_fills_the_device_to_the_last_byte(tmp_path: Path, engin
             (disk / "other").unlink()
             wait_until(lambda: "ringhold_disk_full 0.0" in metrics_of(node), "the node has recovered")
             client.set("new", "1")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("moment", ["before", "during"])
+def test_a_snapshot_near_the_reserve_does_not_stop_the_node(tmp_path: Path, engine: str, moment: str) -> None:
+    """The device fills up before or during a snapshot that would overflow it. The repair ends once there is room."""
+    reserve_bytes, values = 20 * MIB, {}
+    flags = ["--engine", engine, "--partitions", "1", "--disk-reserve-bytes", str(reserve_bytes)]
+    nodes = node_processes(tmp_path, 3, flags)
+    with small_disk(tmp_path / "disk", "300m") as disk:
+        target = nodes[2]
+        target.data_dir = disk / "node"
+        with running_nodes(nodes), Client([node.grpc for node in nodes[:2]], timeout=10) as client:
+
+            def overwrite_all() -> None:
+                for number in range(120):
+                    values[f"record/{number}"] = value = os.urandom(256 * KIB)
+                    client.set(f"record/{number}", value)
+
+            def is_log_cut() -> bool:
+                sizes = [
+                    re.search(r"^ringhold_log_bytes (.+)", metrics_of(node), re.MULTILINE)[1] for node in nodes[:2]
+                ]
+                return max(map(float, sizes)) < 50 * MIB
+
+            def lacks_room() -> bool:
+                assert target.is_running, target.output
+                client.set("small", "1")
+                return any(copy.reason == "NO_ROOM" for copy in client.admin.status().copies)
+
+            overwrite_all()
+            wait_until(lambda: target.http_status("/health/caught-up") == 200, "the target has the records")
+            assert target.terminate() == 0
+            overwrite_all()
+            overwrite_all()
+            wait_until(is_log_cut, "the target needs a snapshot", 60)
+            if moment == "during":
+                target.environment = {**target.environment, "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": str(8 * MIB)}
+                target.start()
+                wait_until(lambda: "snapshot_started" in target.output, "the snapshot has begun")
+            leave_free(disk, reserve_bytes * 45 // 100)  # with the ballast, just below the reserve
+            if moment == "before":
+                target.start()
+            # SQLite can reuse the pages of the old rows.
+            wait_until(lambda: lacks_room() or "snapshot_completed" in target.output, "the snapshot ends", 60)
+            (disk / "other").unlink()
+            wait_until(lambda: client.admin.status().health == "HEALTHY", "the replica is repaired", 60)
+            assert target.is_running, target.output
+            assert "snapshot_completed" in target.output
+            nodes[0].kill()
+            client.set("small", "2")
+            assert all(client.get(key).value == value for key, value in values.items())
