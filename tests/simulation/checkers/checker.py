@@ -64,8 +64,6 @@ class RunChecker:
 
     def _check_disks(self, timelines: dict[bytes, Timeline]) -> None:
         replicas = dict(self._replicas)
-        for wrong in long_logs(replicas):
-            self._history.add_violation(wrong)
         for group, engines in replicas.items():
             for wrong in compare_replicas(engines, group):
                 self._history.add_violation(wrong)

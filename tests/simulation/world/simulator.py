@@ -28,7 +28,7 @@ from . import seams
 from .clocks import SimulatedClock
 from .health import why_unhealthy
 from .loop import SimulationLoop, process_of, simulate, wait_until
-from .machines import PARTITIONS, Environment, Machine
+from .machines import LOG, PARTITIONS, Environment, Machine
 from .membership_nemesis import newest_topology
 from .nemesis import Nemesis
 from .patches import patched
@@ -347,15 +347,29 @@ class Simulator:
 
     async def wait_for_compaction(self) -> None:
         """Give a replica that has only just caught up the time to compact its log. `check` reports one that has not."""
-        for _ in range(3):  # background work can append a burst of entries just before a wait ends
-            if not long_logs(self._replicas()):
-                return
+        if self._long_logs():
             await asyncio.sleep(COMPACTION_S)
             await self._wait_until_applied()  # a leader may have appended an entry meanwhile
 
     def check(self) -> None:
         """Run all checkers that need the complete history."""
         RunChecker(self.history, self._replicas(), self._loop.time()).check()
+        for complaint in self._long_logs():
+            self.history.add_violation(complaint)
+
+    def _long_logs(self) -> list[str]:
+        """The complaints of `long_logs`, except for logs that are kept for a lost member and are within their share."""
+        replicas, ids = self._replicas(), {machine.node_id for machine in self.machines}
+        for machine in self.machines:
+            if machine.node is None:
+                continue
+            replica_set = machine.node.replication.replica_set
+            for group, replica in replica_set.replicas.items():
+                if ids.issuperset(replica.configuration.members) or replica.log.compacted:
+                    continue
+                if replica.log.size_bytes <= LOG.share_of_replica * replica_set.disk_bytes(group):
+                    del replicas[group][machine.name]
+        return long_logs(replicas)
 
     def _machine(self, name: str, environment: Environment, expect: int) -> Machine:
         return Machine(name, environment, self._derived_rng(), self._new_clock(), self._rng.randbytes(8).hex(), expect)
