@@ -160,10 +160,11 @@ def acknowledged_before_sync() -> Iterator[None]:
     """A follower acknowledges entries before they are durable."""
 
     def make(original: Any) -> Any:
-        def reply(self: Replica[Any], target: str, request: RaftMessage, kind: Any, **fields: int) -> None:
-            original(self, target, request, kind, **fields)
+        def reply(self: Replica[Any], target: str, request: RaftMessage, kind: Any, **fields: int) -> Any:
+            response = original(self, target, request, kind, **fields)
             if kind == APPEND_RESPONSE:
                 self._ready.messages.append(self._messages_after_sync.pop())
+            return response
 
         return reply
 
