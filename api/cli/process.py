@@ -6,7 +6,8 @@ It imports very little, so that Ctrl-C is handled correctly during startup, too.
 import os
 import sys
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from types import TracebackType
 from typing import NoReturn
 
@@ -14,6 +15,8 @@ from .._internal.host.system import is_broken_pipe
 from ..errors import RingholdError
 from .errors import CommandFailed, ExitCode, print_error, report_failure
 from .terminal_encoding import escape_in_streams
+
+UNHELD_LOCK_MESSAGES = ("release unlocked lock", "cannot release un-acquired lock")
 
 
 def run_process(main: Callable[[Sequence[str]], int]) -> NoReturn:
@@ -27,7 +30,8 @@ def run_process(main: Callable[[Sequence[str]], int]) -> NoReturn:
 def run_reporting(command: Callable[[], int]) -> int:
     """Run a command and return its exit code. An error is printed to stderr as one line."""
     try:
-        code = command()
+        with unmasked_interrupts():
+            code = command()
         sys.stdout.flush()
     except (RingholdError, CommandFailed) as error:
         return report_failure(error)
@@ -39,6 +43,17 @@ def run_reporting(command: Callable[[], int]) -> int:
         sys.stdout = None  # its reader has closed the pipe, and Python would flush it at exit
         return ExitCode.FAILURE
     return code
+
+
+@contextmanager
+def unmasked_interrupts() -> Iterator[None]:
+    """Raise the KeyboardInterrupt that `threading` hides if it arrives just as a wait releases or retakes its lock."""
+    try:
+        yield
+    except RuntimeError as error:
+        if isinstance(error.__context__, KeyboardInterrupt) and str(error) in UNHELD_LOCK_MESSAGES:
+            raise KeyboardInterrupt from error
+        raise
 
 
 def report_internal_error(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:

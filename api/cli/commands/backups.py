@@ -14,6 +14,7 @@ from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, Output, as_bytes
 from ..output import OutputFormat, show, size_text
+from ..process import unmasked_interrupts
 from ..views import backups as views
 from .records import confirm_or_fail
 
@@ -320,7 +321,7 @@ def until_stopped() -> "Iterator[BackupEvents]":
     """For a command without an end of its own, to which Ctrl-C and SIGTERM are no failure."""
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        with suppress(KeyboardInterrupt), shown_events() as events:
+        with suppress(KeyboardInterrupt), unmasked_interrupts(), shown_events() as events:
             yield events
     finally:
         signal.signal(signal.SIGTERM, before)
