@@ -6,11 +6,12 @@ from itertools import permutations
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
-from simulation.world.machines import Machine
+from simulation.world.machines import LOG, Machine
 from simulation.world.scripted import GROUP, KEYS
 from support.virtual_time import pass_time
 
-from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
+from ringhold.api.errors import KeyNotFound
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest, SetRequest
 from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.expiry import ROUND_INTERVAL_S
 from ringhold.node.replication.log_clocks import CLOCKS_KEY
@@ -121,5 +122,77 @@ def test_a_successor_that_was_away_gets_the_time_from_its_voter() -> None:
         assert served_ms - 1000 < away.node.groups.state_machine(GROUP).state.log_time_ms <= served_ms
         assert away.node.scrubber.damage_found == 1
         leader.boot()
+
+    run_without_faults(scenario)
+
+
+async def is_found(cluster: FaultFreeCluster) -> bool:
+    request, clock = GetRequest(key=KEYS[0]), cluster.machine("n1").clock
+    try:
+        await cluster.run_on("n1", lambda node: node.gateway.get(request, clock.now() + 10))
+    except KeyNotFound:
+        return False
+    return True
+
+
+def test_only_a_step_of_the_leaders_clock_ends_a_ttl_and_the_record_stays_gone() -> None:
+    """A clock steps when its machine resumes from a suspension. Power fails right after the record is read as gone."""
+
+    async def restart_all(cluster: FaultFreeCluster) -> None:
+        await cut_power(cluster)
+        await cluster.simulator.wait_until_healthy()
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        await set_with_ttl(cluster, 100)
+        await pass_time(1)
+        leader = leader_of(cluster)
+        for machine in cluster.machines:
+            if machine is not leader:
+                machine.clock.suspend(200)
+        await pass_time(1)
+        await leader.stop()
+        leader.clock.suspend(200)
+        await cluster.wait_until(lambda: leader_of(cluster) is not None)
+        leader.boot()
+        await cluster.simulator.wait_until_healthy()
+        await restart_all(cluster)
+        assert await is_found(cluster)
+
+        for machine in cluster.machines:
+            machine.clock.suspend(200)
+        async with asyncio.timeout(3):
+            while await is_found(cluster):
+                await pass_time(STEP_S)
+        await restart_all(cluster)
+        assert not await is_found(cluster)
+
+    run_without_faults(scenario)
+
+
+def test_a_replica_gets_and_stores_the_time_since_the_last_entry_of_its_snapshot() -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.simulator.wait_until_healthy()
+        leader = leader_of(cluster)
+        away = next(each for each in cluster.machines if each is not leader and each.name != "n1")
+        known_index = away.node.replication.replica_set.replicas[GROUP].log.last_index
+        await away.stop()
+        for _ in range(2 * LOG.entries_max):
+            await set_with_ttl(cluster, 3600)
+        await pass_time(4)
+        log = leader.node.replication.replica_set.replicas[GROUP].log
+        last_index = log.last_index
+        assert log.first_index > known_index
+        away.boot()
+        await cluster.simulator.wait_until_healthy()
+        await pass_time(2)
+        assert log.last_index == last_index
+
+        served_ms = leader.node.groups.log_time_ms(GROUP)
+        for machine in cluster.machines:
+            machine.crash(1.0, silently=False)
+        away.boot()
+        await pass_time(2)
+        assert served_ms - 1000 < away.node.groups.log_time_ms(GROUP) <= served_ms
 
     run_without_faults(scenario)
