@@ -17,12 +17,15 @@ async def warm_entries(engine: Engine, warming: Warming, entries: Sequence[Entry
     """Returns whether it has waited, which it does only for cold rows. Raises EngineFailed."""
     keys: list[bytes] = []
     contents: dict[bytes, bytes] = {}
+    built: dict[bytes, bytes] = {}
     for each in entries:
         keys += each.reads
         if each.reads and isinstance(each.state_machine, RecordStateMachine):  # an unknown command has no reads
             entry = each.committed.entry
             contents |= each.state_machine.expected_contents(entry.index, entry.content)
-    further = partial(changed_index_keys, contents) if engine.is_one_tree else None
+            if engine.is_one_tree:
+                built |= each.state_machine.built_entries(entry.index, entry.content)
+    further = partial(changed_index_keys, contents, built) if engine.is_one_tree else None
     cold_keys = warming.cold_keys([*(key for key in keys if key not in contents), *contents], further)
     if cold_keys:
         await engine.warm(cold_keys, further, WARMED_BYTES_MAX)

@@ -20,7 +20,7 @@ from ..storage.engine import Reader
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, kind_range, prefix, row_key
 from .cost import ENTRY_WORK, ROW_WORK, Cost
 from .declared_indexes import DeclaredIndexes
-from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_valid_indexes, stored_entries
+from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_valid_indexes, stored_entries, with_derived
 from .entry_progress import EntryProgress
 from .staged import StagedBatch
 from .unique_entries import UniqueEntries, name_of
@@ -135,13 +135,18 @@ class IndexRows:
             staged.changes[self._index_prefix + entry + key] = b""
 
 
-def changed_index_keys(contents: Mapping[bytes, bytes], key: bytes, stored: bytes | None) -> list[bytes]:
-    """The `FurtherKeys` of rows that will get these contents: about the index rows that this adds and deletes."""
+def changed_index_keys(
+    contents: Mapping[bytes, bytes], built: Mapping[bytes, bytes], key: bytes, stored: bytes | None
+) -> list[bytes]:
+    """The `FurtherKeys` of rows that will get these contents: about the index rows that this adds and deletes.
+
+    The rows in `built` instead gain those entries, and keep their others.
+    """
     if key not in contents:
         return []
-    new = without_value(contents[key])
+    new = with_derived(NO_INDEXES, built[key]) if key in built else without_value(contents[key])
     try:
-        old = NO_INDEXES if stored is None else without_value(verify_checksum(stored)[ROW_HEAD_BYTES:])
+        old = NO_INDEXES if stored is None or key in built else without_value(verify_checksum(stored)[ROW_HEAD_BYTES:])
         if old == new or len(old) + len(new) > WARMED_ENTRY_BYTES_MAX:
             return []
         changed = set(stored_entries(old)).symmetric_difference(stored_entries(new))

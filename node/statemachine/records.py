@@ -257,6 +257,16 @@ class RecordStateMachine:
             for kind, key, rest in command.operations
         }
 
+    def built_entries(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
+        """The rows to which the build steps in an entry add index entries, with those. Raises UnknownCommand."""
+        return {
+            self._row_prefix + record.key: record.entries
+            for command in self._commands(index, entry)
+            if command.index_command is not None
+            for record in command.index_command.step.records
+            if record.entries
+        }
+
     def after_write(self) -> None:
         """Does nothing, because rows are read from the engine. See `StateMachine`."""
 

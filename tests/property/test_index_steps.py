@@ -1,6 +1,7 @@
 """Builds and drops splice rows, and must store the same bytes as replicas that decode them (P15)."""
 
 import pickle
+from copy import deepcopy
 from random import Random
 
 import pytest
@@ -19,21 +20,24 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     IndexCommand,
     LocalIndex,
+    LogEntry,
     TransactionStep,
 )
 from ringhold.node.indexes import builder
 from ringhold.node.indexes.survey import next_survey_step
-from ringhold.node.statemachine import operations
+from ringhold.node.statemachine import declared_indexes, operations
 from ringhold.node.statemachine.array_fields import DONE, NOT_BEGUN
-from ringhold.node.statemachine.catalog import BUILDING, encode_index_command, entry_of
+from ringhold.node.statemachine.catalog import BUILDING, encode_index_command, entry_of, load_copy
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.derivation import additions_to
 from ringhold.node.statemachine.encoding import ROW, encode_content, encode_derived, with_derived
+from ringhold.node.statemachine.index_rows import changed_index_keys
 from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
+from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.row_splicing import split_row
 from ringhold.node.statemachine.steps import part_id
 from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.keyspace import escape
+from ringhold.node.storage.keyspace import Kind, escape, row_key
 
 NAMES = ("i", "ii", "a", "\0i", "À")
 """They end like each other, like indexed values, or like the first byte of a size."""
@@ -172,3 +176,39 @@ def test_only_cheap_steps_are_large():
     assert examined("a") == builder.STEP_RECORDS_MAX
     assert examined("a", level=4) == 64
     assert max(examined("a", unique=True), examined("o"), examined("l")) <= MUTATIONS_PER_COMMAND_MAX
+
+
+def before_first_step(*values: bytes) -> tuple[IndexedGroup, bytes]:
+    """A group with a ready index on `a`, and the first step of its build of an index on `b`."""
+    ready, built = (IndexDefinition.parse(name, b"", [name]) for name in "ab")
+    group = IndexedGroup(ready)
+    group.store({b"%d" % number: value for number, value in enumerate(values)})
+    catalog = Catalog(version=2, entries=[entry_of(ready, 1), entry_of(built, 2)])
+    group.apply(encode_index_command(IndexCommand(catalog=catalog)))
+    index = load_copy(group.rows, GROUP).unfinished
+    step = finished(builder.next_step(group.rows, GROUP, group.state_machine.state.catalog_stamp, index))
+    return group, encode_index_command(IndexCommand(step=step))
+
+
+def test_a_restarted_replica_ends_a_step_where_its_peers_do(monkeypatch):
+    """Only it must read the catalog to note an array field, so that read must not count toward the step's limit."""
+    peer, step = before_first_step(*[b'{"b":[1,2]}'] * 6)
+    restarted, _ = before_first_step(*[b'{"b":[1,2]}'] * 6)
+    restarted.state_machine = RecordStateMachine(group=GROUP, state=deepcopy(peer.state_machine.state))
+    monkeypatch.setattr(declared_indexes, "STEP_READ_BYTES_MAX", 3 * len(peer.rows.get(row_key(GROUP, b"0"))))
+    peer.apply(step)
+    restarted.apply(step)
+    assert load_copy(peer.rows, GROUP).unfinished.position == b"4"
+    assert restarted.rows.rows == peer.rows.rows
+
+
+def test_a_build_warms_the_index_rows_that_it_adds():
+    group, step = before_first_step(b'{"a":1,"b":2}', b'{"a":1,"b":[3,4]}')
+    machine = group.state_machine
+    entry = machine.state.applied_index + 1, LogEntry(commands=[step])
+    contents, built = machine.expected_contents(*entry), machine.built_entries(*entry)
+    before = dict(group.rows.rows)
+    warmed = {each for key in contents for each in changed_index_keys(contents, built, key, before[key])}
+    group.apply(step)
+    assert warmed == {key for key in group.rows.rows.keys() - before if key[0] == Kind.INDEX}
+    assert len(warmed) == 3

@@ -45,7 +45,11 @@ def _random_object(rng: Random, depth: int) -> str:
     members = {name: _random_value(rng, depth) for name in "abc"}
     members |= {name: rng.choice(values) for name, values in TYPED_VALUES.items()}
     members["o"] = _random_object(rng, depth - 1) if depth and rng.random() < 0.8 else _random_value(rng, depth)
-    return "{" + ", ".join(f'"{name}": {text}' for name, text in members.items() if rng.random() < 0.8) + "}"
+    pairs = [f'"{name}": {text}' for name, text in members.items() if rng.random() < 0.8]
+    if rng.random() < 0.1:  # a name twice, perhaps in another spelling
+        name = rng.choice(("a", r"\u0061", "b", "o"))
+        pairs.insert(rng.randint(0, len(pairs)), f'"{name}"\n:\t{_random_value(rng, depth)}\r')
+    return "{" + ", ".join(pairs) + "}"
 
 
 def _random_value(rng: Random, depth: int) -> str:
