@@ -49,6 +49,7 @@ BYSTANDER_PER_S = 200.0
 WARM_UP_S = 2.0
 SATURATION_S = 4.0
 BEFORE_S = 6.0
+IDLE_S = 6.0
 POLL_S = 0.1
 
 
@@ -68,11 +69,19 @@ class Run:
     loop_cpu_s: float = 0.0
     """Of the main threads of all servers, from the beginning of the copy to its end."""
 
+    idle_loop_cpu_s: float = 0.0
+    """What they use in the same time without a copy, measured after the join. Only in the variant `idle`."""
+
     calls_per_s: float = 0.0
     failed: int = 0
     failures: dict[str, int] = field(default_factory=dict)
     p99_before_ms: float | None = None
     p99_during_ms: float | None = None
+
+    @property
+    def copying_loop_cpu_s(self) -> float:
+        """At least one tick, which is the resolution of the measurement."""
+        return max(1 / TICKS_PER_S, self.loop_cpu_s - self.idle_loop_cpu_s)
 
     def __str__(self) -> str:
         text = "did not catch up in time"
@@ -80,6 +89,8 @@ class Run:
             rate = self.records * SMALL_BYTES / self.copy_s / 1e6
             text = f"copy {self.copy_s:.1f} s, {rate:.1f} MB/s of values, join {self.join_s:.1f} s"
         text += f"; {self.copies}; CPU {self.cpu_s} s, {self.loop_cpu_s:.2f} s in the main threads"
+        if self.idle_loop_cpu_s:
+            text += f", of which {self.idle_loop_cpu_s:.2f} s are idle work"
         if self.p99_during_ms is not None:
             text += f"; {self.calls_per_s:.0f} calls/s, {self.failed} failed"
             text += f", p99 {self.p99_before_ms:.1f} ms before and {self.p99_during_ms:.1f} during"
@@ -102,6 +113,8 @@ async def measure(system: Joinable, run: Run, options: argparse.Namespace) -> No
             await asyncio.sleep(BEFORE_S)
             load.latencies = otherwise
         await join(system, run, during, options)
+    if run.variant == "idle" and run.copy_s is not None:
+        run.idle_loop_cpu_s = run.copy_s * await idle_loop_cores(system.servers)
     failures = Counter(before.failures + during.failures + otherwise.failures)
     run.failed = failures.total()
     run.failures = dict(failures.most_common(FAILURES_KEPT))
@@ -142,6 +155,14 @@ async def join(system: Joinable, run: Run, during: Latencies, options: argparse.
                 run.join_s = time.monotonic() - began
                 run.copy_s = copies.last_completed_at - copies.first_begun_at
     run.cpu_s = [round(server.cpu_s() - before, 1) for server, before in zip(servers, cpu_before_s, strict=True)]
+
+
+async def idle_loop_cores(servers: Servers) -> float:
+    """The CPU time per second that the event loops spend on heartbeats and other periodic work."""
+    await asyncio.sleep(WARM_UP_S)
+    before_s = loop_cpu_s(servers)
+    await asyncio.sleep(IDLE_S)
+    return (loop_cpu_s(servers) - before_s) / IDLE_S
 
 
 def loop_cpu_s(servers: Servers) -> float:
@@ -215,8 +236,8 @@ def figures_of(runs: Sequence[Run]) -> Iterator[Figure]:
 def gain_of(variant: str, pairs: Sequence[tuple[Run, Run]]) -> Figure:
     """What table files gain on rocksdb. Only without clients is the CPU time of the event loops spent on the copy."""
     if variant == "idle":
-        ratio = median(old.loop_cpu_s / new.loop_cpu_s for old, new in pairs)
-        title = f"CPU time of the event loops, {RELEASE} ÷ now, rocksdb"
+        ratio = median(old.copying_loop_cpu_s / new.copying_loop_cpu_s for old, new in pairs)
+        title = f"CPU time of the event loops without idle work, {RELEASE} ÷ now, rocksdb"
         return Figure("loop_saving", title, ratio, "", LOOP_SAVING_TARGET, is_at_least=True)
     ratio = median(old.join_s / new.join_s for old, new in pairs)
     title = f"Duration of a join, {RELEASE} ÷ now, rocksdb, {variant}"
