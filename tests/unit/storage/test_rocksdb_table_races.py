@@ -1,0 +1,68 @@
+"""RocksDB promises nothing for a read-only instance beside a running one, so this checks what table exports rely on."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from random import Random
+
+import pytest
+from support.table_files import ROWS, all_parts, ingest, stored_rows
+
+from ringhold.node.storage.checksums import add_checksum
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.storage.rocksdb.table_export import ChildExport
+from ringhold.node.storage.rocksdb.table_writer import TableOrder
+from ringhold.node.storage.tables import TableFailed
+
+KEYS = [row_key(1, b"%06d" % number) for number in range(8_000)]
+TABLES = 20
+
+
+def random_batch(rng, keys):
+    changes = {key: add_checksum(rng.randbytes(500)) if rng.random() < 0.8 else None for key in keys}
+    return WriteBatch(changes)
+
+
+@pytest.mark.exhaustive
+def test_a_table_reflects_all_earlier_writes_while_files_come_and_go(tmp_path):
+    """An export may fail or end early, but it never lacks a row or revives one."""
+    rng = Random(0)
+    contested = KEYS[::100]
+    compared = 0
+    with (
+        closing(RocksdbEngine(tmp_path / "source", RocksdbConfig(table_bytes=32 * 1024))) as source,
+        closing(RocksdbEngine(tmp_path / "target")) as target,
+        ThreadPoolExecutor(1) as reader,
+    ):
+        database = source._database
+        for _ in range(10 * TABLES):
+            first = rng.randrange(len(KEYS) - 500)
+            source.write(random_batch(rng, rng.sample(KEYS, 3_000)))
+            source.write(WriteBatch({}, [(KEYS[first], KEYS[first + 500])]))
+            expected = stored_rows(source)
+            sequence = database.latest_sequence_number()
+            order = TableOrder(database.path(), str(tmp_path), ROWS.start.hex(), ROWS.end.hex(), sequence, 2**30)
+            export = ChildExport(order)
+            reading = reader.submit(all_parts, export)
+            while not reading.done():
+                export.thread.join(0.002)
+                source.write(random_batch(rng, rng.sample(contested, 2)))
+                if rng.random() < 0.02:
+                    database.flush()
+                if rng.random() < 0.01:
+                    database.compact_range(None, None)
+            if isinstance(reading.exception(), TableFailed):
+                continue
+            parts = reading.result()
+            target.write(WriteBatch({}, [ROWS]))
+            asyncio.run(ingest(target, [part.content for part in parts]))
+            last_key = ROWS.end if parts[-1].ends_range else parts[-1].last_key
+            different = {key for key, _ in expected.items() ^ stored_rows(target).items() if key <= last_key}
+            assert different <= set(contested)
+            compared += 1
+            if compared == TABLES:
+                break
+    assert compared == TABLES
