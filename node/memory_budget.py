@@ -136,6 +136,16 @@ def cgroup_limits(root: Path) -> Iterator[int]:
                 yield int((folder / name).read_text())
 
 
+def cgroup_quotas(root: Path) -> Iterator[int]:
+    """The CPU quotas of this process's cgroup and of those above it, in whole cores."""
+    for folder in cgroup_folders(root, "cpu"):
+        for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
+            with suppress(OSError, ValueError):  # the other version of cgroups, or "max"
+                quota_us, period_us = map(int, " ".join((folder / name).read_text() for name in names).split())
+                if quota_us > 0:
+                    yield quota_us // period_us
+
+
 def cgroup_folders(root: Path, controller: str) -> Iterator[Path]:
     """The folders that may have a controller's limits for this process.
 

@@ -5,8 +5,7 @@ See docs/operate/deploy.md, "Use all cores".
 
 import os
 import secrets
-from collections.abc import Container, Iterator
-from contextlib import suppress
+from collections.abc import Container
 from pathlib import Path
 
 from ...api._internal.wire.addresses import is_loopback, parse_address
@@ -17,7 +16,7 @@ from ..datadir.cluster_secret import SECRET_FILE
 from ..datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
 from ..datadir.folder import read_identity
 from ..datadir.process_folders import further_members, process_folder
-from ..memory_budget import BUDGET_BYTES_MIN, cgroup_folders
+from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 
 PORT_STEP = 2
 """The default ports are neighbours, so the processes use one range without gaps."""
@@ -35,16 +34,6 @@ def usable_cores(root: Path = Path("/")) -> int:
     """The whole cores that the CPU affinity and the cgroups allow, at least 1. `root` is that of the file system."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     return max(1, min([cores, *cgroup_quotas(root)]))
-
-
-def cgroup_quotas(root: Path) -> Iterator[int]:
-    """The CPU quotas of this process's cgroup and of those above it, in whole cores."""
-    for folder in cgroup_folders(root, "cpu"):
-        for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
-            with suppress(OSError, ValueError):  # the other version of cgroups, or "max"
-                quota_us, period_us = map(int, " ".join((folder / name).read_text() for name in names).split())
-                if quota_us > 0:
-                    yield quota_us // period_us
 
 
 def fitting_processes(config: NodeConfig) -> int:

@@ -47,6 +47,8 @@ class LiveCopy:
         self._lost: deque[SnapshotChunk] = deque()
         self._checksum = 0
         self._has_begun = False
+        self.child_cpu_s = 0.0
+        """What the last chunk has cost outside the event loop."""
 
     @property
     def changed_key_bytes(self) -> int:
@@ -84,6 +86,7 @@ class LiveCopy:
 
     def next_chunk(self) -> SnapshotChunk:
         """Raises Damaged, after which the copy can't go on."""
+        self.child_cpu_s = 0.0
         chunk = self._lost.popleft() if self._lost else self._cut()
         chunk.checksum = checksum_of(chunk, self._checksum)
         size = len(chunk.changes) + len(chunk.table_part)
@@ -137,6 +140,7 @@ class LiveCopy:
         chunk = SnapshotChunk(view=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
         if part:
             chunk.table_part = part.encode()
+            self.child_cpu_s = part.cpu_s
         chunk.is_last = self.walk.is_at_end and not self.changed
         if chunk.is_last or not self._has_begun:
             load_state(self._reader, self._group)  # verifies it

@@ -35,6 +35,10 @@ VIEW_KEEP_S = 10.0
 
 CHECK_INTERVAL_S = 1.0
 
+CHILD_CPU_WEIGHT = 0.25
+"""A child's CPU time counts as this much of the event loop's. All children together thus get two cores, and a quarter
+of one while commands are delayed. The limit on bytes alone would hardly slow a table that compresses well."""
+
 PART_POLL_S = 0.08
 """The child process can write several parts of a table ahead, so it does not wait for this."""
 
@@ -133,6 +137,8 @@ class SnapshotSource:
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
                 worked_s = self._clock.now() - began
+                if isinstance(served.copy, LiveCopy):
+                    worked_s += CHILD_CPU_WEIGHT * served.copy.child_cpu_s
                 yield chunk
                 is_last = chunk.is_last
                 served.bytes_sent += size

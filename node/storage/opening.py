@@ -3,7 +3,7 @@
 import resource
 from pathlib import Path
 
-from ..memory_budget import MemoryBudget
+from ..memory_budget import MemoryBudget, cgroup_quotas
 from .engine import Engine
 
 ENGINES = ("rocksdb", "sqlite")
@@ -16,6 +16,11 @@ DESCRIPTORS_PER_TABLE = 4
 
 class EngineUnavailable(ValueError):
     """The requested engine does not exist, or its library is not installed."""
+
+
+def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
+    """A child that uses up a CPU quota suspends the node too, whatever its priority. So each needs a whole core."""
+    return min([memory.table_exports, *cgroup_quotas(root)])
 
 
 def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> Engine:
@@ -49,7 +54,7 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
         block_cache_bytes=memory.block_cache_bytes,
         block_cache_bytes_max=memory.block_cache_bytes_max,
         write_buffer_bytes=cache_bytes,
-        exports_max=memory.table_exports,
+        exports_max=table_exports_max(memory),
         open_files_max=max(OPEN_TABLES_MIN, min(memory.open_tables, descriptors // DESCRIPTORS_PER_TABLE)),
     )
     return RocksdbEngine(path, config)

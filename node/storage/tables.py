@@ -29,9 +29,11 @@ class TablePart(NamedTuple):
     last_key: bytes
     """The highest key so far, or the start of the range if it has no row."""
     content: bytes
+    cpu_s: float = 0.0
+    """What the part has cost outside the event loop. Only the source needs it, so it is not encoded."""
 
     def encode(self) -> bytes:
-        return b"".join((_HEADER.pack(*self[:-2], len(self.last_key)), self.last_key, self.content))
+        return b"".join((_HEADER.pack(*self[:-3], len(self.last_key)), self.last_key, self.content))
 
     @staticmethod
     def decode(encoded: bytes) -> "TablePart":
@@ -42,7 +44,7 @@ class TablePart(NamedTuple):
         content_at = _HEADER.size + key_bytes
         if len(encoded) < content_at:
             raise ValueError("its key is incomplete")
-        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:]))
+        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:], 0.0))
 
 
 class TableExport(Protocol):

@@ -10,7 +10,7 @@ from typing import IO
 
 from ..tables import TableFailed, TablePart
 from . import table_writer
-from .table_writer import LENGTH, TableOrder
+from .table_writer import FRAME, TableOrder
 
 PARTS_AHEAD_MAX = 16
 
@@ -86,9 +86,9 @@ class ChildExport:
 
 def _read_part(pipe: IO[bytes]) -> TablePart | None:
     """None if the child has ended before the part was complete."""
-    header = pipe.read(LENGTH.size)
-    if len(header) < LENGTH.size:
+    header = pipe.read(FRAME.size)
+    if len(header) < FRAME.size:
         return None
-    (length,) = LENGTH.unpack(header)
+    length, cpu_s = FRAME.unpack(header)
     encoded = pipe.read(length)
-    return TablePart.decode(encoded) if len(encoded) == length else None
+    return TablePart.decode(encoded)._replace(cpu_s=cpu_s) if len(encoded) == length else None

@@ -1,11 +1,12 @@
 """The child process that writes one table from the files of a running RocksDB engine.
 
-It reads a TableOrder from stdin, and writes TableParts to stdout, each after its length. The pipe paces it, and ends it
+It reads a TableOrder from stdin, and writes TableParts to stdout, each after a FRAME. The pipe paces it, and ends it
 when the node is gone. See docs/internals/storage.md, "Table files".
 """
 
 import json
 import os
+import resource
 import sys
 import tempfile
 from collections import deque
@@ -24,7 +25,8 @@ from .errors import ErrorTranslator
 from .options import open_read_only, table_options
 from .views import scan_forward
 
-LENGTH = Struct(">I")
+FRAME = Struct(">Id")
+"""The length of an encoded part, and its `cpu_s`."""
 
 PART_BYTES_MAX = 256 * 1024
 """As large as a chunk of rows, so that a slow link delivers it in the same time."""
@@ -128,6 +130,17 @@ def parts_of(database: Rdict, order: TableOrder) -> Iterator[TablePart]:
     yield from table.finish(ends_range=False)
 
 
+def send(parts: Iterator[TablePart]) -> None:
+    reported_s = 0.0
+    for part in parts:
+        encoded = part.encode()
+        usage = resource.getrusage(resource.RUSAGE_SELF)
+        cpu_s = usage.ru_utime + usage.ru_stime
+        sys.stdout.buffer.write(FRAME.pack(len(encoded), cpu_s - reported_s) + encoded)
+        sys.stdout.buffer.flush()
+        reported_s = cpu_s
+
+
 def main() -> NoReturn:
     """Never closes the database: RocksDB might take the files that the node has created since for obsolete."""
     try:
@@ -136,12 +149,10 @@ def main() -> NoReturn:
         logs = list(Path(order.database).glob("*.log"))
         database = open_read_only(Path(order.database))
         # After a flush between reading the manifest and listing the WAL files, rows would be missing without an error.
+        # Every earlier write is in one of `logs`, or in a table that the manifest had before its WAL file was deleted.
         if not all(log.exists() for log in logs) or database.latest_sequence_number() < order.sequence:
             raise TableFailed("the engine's files changed while they were being opened")
-        for part in parts_of(database, order):
-            encoded = part.encode()
-            sys.stdout.buffer.write(LENGTH.pack(len(encoded)) + encoded)
-            sys.stdout.buffer.flush()
+        send(parts_of(database, order))
     finally:
         error = sys.exception()
         try:

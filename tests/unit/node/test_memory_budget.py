@@ -6,6 +6,7 @@ from ringhold.api.limits import MIB, Limits
 from ringhold.node import memory_budget
 from ringhold.node.cli.settings import Given, make_config
 from ringhold.node.memory_budget import MemoryBudget, default_budget_bytes
+from ringhold.node.storage.opening import table_exports_max
 
 GIB = 1024 * MIB
 V1, V2 = "sys/fs/cgroup/memory", "sys/fs/cgroup"
@@ -66,3 +67,12 @@ def test_given_settings_win_also_with_their_default_values():
     given = {"row_cache_bytes": 8 * MIB, "limits.unread_answer_bytes_max": 128 * MIB}
     config = config_of({"memory_bytes": 256 * MIB, **given})
     assert (config.row_cache_bytes, config.limits.unread_answer_bytes_max) == (8 * MIB, 128 * MIB)
+
+
+@pytest.mark.parametrize(("quota_us", "children"), [("max", 4), (150_000, 1), (50_000, 0)])
+def test_a_cpu_quota_limits_the_children_that_write_tables(tmp_path, quota_us, children):
+    """Their low priority does not keep them from using up the node's quota."""
+    for name, content in {"proc/self/cgroup": "0::/", f"{V2}/cpu.max": f"{quota_us} 100000"}.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(content)
+    assert table_exports_max(MemoryBudget(), tmp_path) == children

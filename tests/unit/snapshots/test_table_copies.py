@@ -1,5 +1,6 @@
 """A live copy that sends table files ends with the same rows, and falls back to rows whenever a table fails."""
 
+import asyncio
 from random import Random
 
 import pytest
@@ -138,3 +139,27 @@ async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, mon
         assert bool(events["snapshot_completed"]["tables"]) is (trouble is None)
         assert ("snapshot_table_failed" in events) is (trouble == "silent child")
         assert ("snapshot_aborted" in events) is (trouble == "full disk")
+
+
+@pytest.mark.long
+@virtual_time
+async def test_the_cpu_time_of_a_child_paces_its_tables(monkeypatch):
+    """Tiny parts that take a tenth of a second each use a quarter of a core while commands are delayed."""
+    take = MemoryExport.take
+    taken_at = []
+
+    def take_costly_part(export):
+        part = take(export) or take(export)
+        taken_at.append(asyncio.get_running_loop().time())
+        return part._replace(cpu_s=0.1)
+
+    monkeypatch.setattr(MemoryExport, "take", take_costly_part)
+    async with groups_cluster(1) as nodes:
+        for node in nodes.nodes.values():
+            node.engine.tables = MemoryTables(node.engine, Random(0), 0)
+            monkeypatch.setattr(node.source._throttle._pacer, "observe_chunk", lambda _: 1 / 8)
+        for number in range(12):
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number, b"v"), request_id=b"%d" % number)
+        nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
+        await eventually(lambda: nodes["n3"].installer.counts.completed)
+    assert taken_at[1] - taken_at[0] == pytest.approx(0.4, abs=0.05)

@@ -59,6 +59,7 @@ def test_tables_replace_deleted_rows(source, target):
     assert (first[-1].ends_range, second[-1].ends_range) == (False, True)
     assert max(len(part.content) for part in first) == PART_BYTES_MAX
     assert sum(part.rows for part in first + second) == 399
+    assert first[0].cpu_s > 0
     with closing(target.snapshot()) as view:
         assert stored_rows(view) == stored_rows(source)
     assert target.get(row_key(2, b"a")) is None
