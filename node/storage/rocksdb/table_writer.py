@@ -130,6 +130,16 @@ def parts_of(database: Rdict, order: TableOrder) -> Iterator[TablePart]:
     yield from table.finish(ends_range=False)
 
 
+def open_complete(order: TableOrder) -> Rdict:
+    logs = list(Path(order.database).glob("*.log"))
+    database = open_read_only(Path(order.database))
+    # After a flush between reading the manifest and listing the WAL files, rows would be missing without an error.
+    # Every earlier write is in one of `logs`, or in a table that the manifest had before its WAL file was deleted.
+    if not all(log.exists() for log in logs) or database.latest_sequence_number() < order.sequence:
+        raise TableFailed("the engine's files changed while they were being opened")
+    return database
+
+
 def send(parts: Iterator[TablePart]) -> None:
     reported_s = 0.0
     for part in parts:
@@ -146,12 +156,7 @@ def main() -> NoReturn:
     try:
         os.nice(NICENESS)
         order = TableOrder(*json.load(sys.stdin))
-        logs = list(Path(order.database).glob("*.log"))
-        database = open_read_only(Path(order.database))
-        # After a flush between reading the manifest and listing the WAL files, rows would be missing without an error.
-        # Every earlier write is in one of `logs`, or in a table that the manifest had before its WAL file was deleted.
-        if not all(log.exists() for log in logs) or database.latest_sequence_number() < order.sequence:
-            raise TableFailed("the engine's files changed while they were being opened")
+        database = open_complete(order)
         send(parts_of(database, order))
     finally:
         error = sys.exception()

@@ -11,8 +11,9 @@ from support.table_files import ROWS, all_parts, ingest, stored_rows
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-from ringhold.node.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.storage.rocksdb import table_writer
+from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.storage.rocksdb.options import RocksdbConfig, open_read_only
 from ringhold.node.storage.rocksdb.table_export import ChildExport
 from ringhold.node.storage.rocksdb.table_writer import TableOrder
 from ringhold.node.storage.tables import TableFailed
@@ -24,6 +25,42 @@ TABLES = 20
 def random_batch(rng, keys):
     changes = {key: add_checksum(rng.randbytes(500)) if rng.random() < 0.8 else None for key in keys}
     return WriteBatch(changes)
+
+
+@pytest.fixture
+def order(tmp_path):
+    """For a closed database with more tables than a child keeps open."""
+    with closing(RocksdbEngine(tmp_path, RocksdbConfig(table_bytes=4096))) as engine:
+        for seed in range(2):
+            engine.write(random_batch(Random(seed), KEYS[:2_000]))
+            engine._database.flush()
+        engine._database.compact_range(None, None)
+    return TableOrder(str(tmp_path / FILES), str(tmp_path), ROWS.start.hex(), ROWS.end.hex(), 0, 2**30)
+
+
+@pytest.mark.long
+def test_a_wal_file_that_disappears_during_the_opening_is_noticed(order, monkeypatch):
+    """The sequence number does not reveal it if the next WAL file has a write."""
+
+    def open_without_logs(folder):
+        for log in folder.glob("*.log"):
+            log.unlink()
+        return open_read_only(folder)
+
+    monkeypatch.setattr(table_writer, "open_read_only", open_without_logs)
+    with pytest.raises(TableFailed, match="files changed"):
+        table_writer.open_complete(order)
+
+
+@pytest.mark.long
+def test_a_table_ends_before_a_file_that_has_disappeared(order, tmp_path):
+    """The scan neither skips the file nor takes it for the end of the range."""
+    database = table_writer.open_complete(order)
+    deleted = sorted(database.live_files(), key=lambda file: file["start_key"])[-5]
+    (tmp_path / FILES / deleted["name"][1:]).unlink()
+    *_, last = table_writer.parts_of(database, order)
+    assert (last.ends_table, last.ends_range) == (True, False)
+    assert last.last_key < deleted["start_key"]
 
 
 @pytest.mark.exhaustive
