@@ -77,7 +77,6 @@ CLASSES = (
     "Turns",
     "View",
     "ViewTransaction",
-    "SinglePass",
     "Waiter",
     "Watch",
 )
@@ -88,7 +87,6 @@ NAMES = {
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",
-    "__aiter__": "__iter__",
     "__anext__": "__next__",
 }
 """Names in code, in quoted types and in strings."""

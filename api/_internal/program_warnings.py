@@ -2,23 +2,16 @@
 
 import inspect
 import warnings
-from types import FrameType
 
 PACKAGE = __name__.partition(".")[0]
 
 
-def program_frame() -> tuple[FrameType | None, int]:
-    """The frame that has called the client, and its `stacklevel` for the caller of this function."""
-    frame, level = inspect.currentframe(), 0
+def warn_program(message: str) -> None:
+    """Issues a UserWarning for the line of the program that has called the client."""
+    frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
         frame = frame.f_back
         level += 1
-    return frame, level
-
-
-def warn_program(message: str) -> None:
-    """Issues a UserWarning for the line of the program that has called the client."""
-    _, level = program_frame()
     warnings.warn(message, UserWarning, stacklevel=level)
 
 

@@ -59,8 +59,7 @@ async def test_first_heeds_the_order_and_the_page_and_leaves_the_iterator(source
         assert rank_of(await second.first()) == rank_of(await anext(second)) == 3
         assert rank_of(await query(OPEN, order_by="-rank", limit=2, page_token=second.previous_page_token).first()) == 5
         assert rank_of(await query(OPEN, order_by=["tries", "-rank"], offset=2).first()) == 3
-        remaining = 0
-        assert await query(OPEN, limit=remaining).first() is await query({"state": "late"}).first() is None
+        assert await query(OPEN, limit=0).first() is await query({"state": "late"}).first() is None
 
 
 @everywhere

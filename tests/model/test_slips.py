@@ -6,7 +6,6 @@ In slips.txt, each line of Python is followed by the start of its outcome, in wh
 import ast
 import inspect
 import json
-import linecache
 import re
 import time
 import warnings
@@ -67,17 +66,6 @@ class Newer:
     point: int = 0
 
 
-async def keys_until(results: AsyncResults[Any], last: str) -> None:
-    async for each in results:
-        if each.key.decode() == last:
-            break
-
-
-async def twice(results: AsyncResults[Any]) -> None:
-    await keys(results)
-    await keys(results)
-
-
 async def keys(results: AsyncResults[Any]) -> list[str]:
     return [each.key.decode() async for each in results]
 
@@ -115,7 +103,6 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
         "field": field,
         "in_transaction": in_transaction,
         "keys": keys,
-        "keys_until": keys_until,
         "matching": lambda wanted: players.query(wanted, allow_scan=True),
         "models": client.collection(Player, prefix="player/"),
         "nesting": nesting,
@@ -123,7 +110,6 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
         "players": players,
         "red": players.query({"team": "red"}),
         "time": time,
-        "twice": twice,
     }
 
 
@@ -131,7 +117,6 @@ async def result_of(line: str, names: dict[str, Any]) -> Any:
     """The value of the last statement, or the keys if that is an iterator."""
     *statements, last = line.split("; ")
     source = "\n".join([*statements, f"result = {last}"])
-    linecache.cache["<slip>"] = (len(source), None, source.splitlines(keepends=True), "<slip>")  # as a notebook does
     running = eval(compile(source, "<slip>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
     if inspect.iscoroutine(running):
         await running

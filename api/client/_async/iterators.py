@@ -1,10 +1,8 @@
 """The iterators of queries and scans, which fetch their results in pages."""
 
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from types import CodeType
-from typing import Any, Self, TypeVar
+from typing import Any, TypeVar
 
 from .._core.pages import Pages
 from ..results import (
@@ -15,25 +13,7 @@ from ..results import (
 Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
 
 
-class AsyncSinglePass(AsyncIterator[Item]):
-    """An iterator that warns if an application expects a second loop to get the results again."""
-
-    _has_results = False
-    _is_exhausted = False
-    _last_loop: tuple[CodeType, int] | None = None
-
-    def __aiter__(self) -> Self:
-        if not self._is_exhausted:
-            caller = sys._getframe().f_back
-            self._last_loop = None if caller is None else (caller.f_code, caller.f_lineno)
-        elif self._has_results and self._last_loop is not None:
-            from .._core.call_sites import warn_of_second_pass  # a program without warnings starts faster
-
-            warn_of_second_pass(*self._last_loop)
-        return self
-
-
-class AsyncResults(AsyncSinglePass[Item]):
+class AsyncResults(AsyncIterator[Item]):
     """An iterator over the results of a query or a scan. It fetches them in pages."""
 
     def __init__(self, pages: Pages, fetch: Callable[[], Awaitable[list[Any] | None]]) -> None:
@@ -41,6 +21,7 @@ class AsyncResults(AsyncSinglePass[Item]):
         self._fetch = fetch
         self._fetched: deque[Any] = deque()
         self._convert: Callable[[Any], Item] | None = None
+        self._has_results = False
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the program has not."""
         self._token_of_ahead: str | None = None
@@ -176,7 +157,6 @@ class AsyncResults(AsyncSinglePass[Item]):
                 page = await self._fetch()
                 if page is None:
                     await self._end()
-                    self._is_exhausted = True
                     raise StopAsyncIteration
                 self._fetched.extend(page)
             result: Item = self._fetched.popleft()

@@ -1,7 +1,7 @@
 """The queries of a transaction, whose results hold at its commit. See docs/guide/transactions.md."""
 
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from copy import copy
 from dataclasses import dataclass
 from typing import Any, TypeAlias
@@ -12,14 +12,13 @@ from ..._internal.program_warnings import warn_program
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from .._core.call_sites import warn_of_zero_limit
 from .._core.outside_calls import running
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
 from ..operations import Set
 from ..results import Record
 from .field_warnings import Selection, check_filter, has_negation
-from .iterators import AsyncSinglePass, Item
+from .iterators import Item
 from .queries import Send
 from .sender import AsyncSender
 
@@ -44,7 +43,7 @@ class ShardSelection:
     unchecked: Selection | None = None
 
 
-class AsyncTransactionQuery(AsyncSinglePass[Item]):
+class AsyncTransactionQuery(AsyncIterator[Item]):
     """An iterator over the results of `txn.query`. It is valid only inside the transaction function.
 
     Starting the iteration or calling a method sends a request. The results include the function's writes so far.
@@ -61,8 +60,6 @@ class AsyncTransactionQuery(AsyncSinglePass[Item]):
     ) -> None:
         if limit is not None and check_int("limit", limit) < 0:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must not be negative")
-        if limit == 0:
-            warn_of_zero_limit()
         self._tag = tag_of_shard(selection.request.criteria)
         self._sender = sender
         self._selection = selection
@@ -81,9 +78,7 @@ class AsyncTransactionQuery(AsyncSinglePass[Item]):
         with self._reads.lock:
             if self._fetched is None:  # or another thread or task has fetched them meanwhile
                 self._fetched = deque(records)
-                self._has_results = bool(records)
             if not self._fetched:
-                self._is_exhausted = True
                 raise StopAsyncIteration
             record = self._fetched.popleft()
         result: Item = self._convert(record)

@@ -1,11 +1,9 @@
 # Written by `make client` from _async/iterators.py: change that module instead.
 """The iterators of queries and scans, which fetch their results in pages."""
 
-import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from types import CodeType
-from typing import Any, Self, TypeVar
+from typing import Any, TypeVar
 
 from .._core.pages import Pages
 from ..results import (
@@ -16,25 +14,7 @@ from ..results import (
 Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
 
 
-class SinglePass(Iterator[Item]):
-    """An iterator that warns if an application expects a second loop to get the results again."""
-
-    _has_results = False
-    _is_exhausted = False
-    _last_loop: tuple[CodeType, int] | None = None
-
-    def __iter__(self) -> Self:
-        if not self._is_exhausted:
-            caller = sys._getframe().f_back
-            self._last_loop = None if caller is None else (caller.f_code, caller.f_lineno)
-        elif self._has_results and self._last_loop is not None:
-            from .._core.call_sites import warn_of_second_pass  # a program without warnings starts faster
-
-            warn_of_second_pass(*self._last_loop)
-        return self
-
-
-class Results(SinglePass[Item]):
+class Results(Iterator[Item]):
     """An iterator over the results of a query or a scan. It fetches them in pages."""
 
     def __init__(self, pages: Pages, fetch: Callable[[], list[Any] | None]) -> None:
@@ -42,6 +22,7 @@ class Results(SinglePass[Item]):
         self._fetch = fetch
         self._fetched: deque[Any] = deque()
         self._convert: Callable[[Any], Item] | None = None
+        self._has_results = False
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the program has not."""
         self._token_of_ahead: str | None = None
@@ -177,7 +158,6 @@ class Results(SinglePass[Item]):
                 page = self._fetch()
                 if page is None:
                     self._end()
-                    self._is_exhausted = True
                     raise StopIteration
                 self._fetched.extend(page)
             result: Item = self._fetched.popleft()

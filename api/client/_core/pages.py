@@ -68,10 +68,6 @@ class Pages:
     ) -> None:
         if limit is not None and check_int("limit", limit) < 0:
             raise InvalidRequest(Reason.QUERY_INVALID, f"limit is {limit}, it must not be negative")
-        if limit == 0:
-            from .call_sites import warn_of_zero_limit  # a program without warnings starts faster
-
-            warn_of_zero_limit()
         if not 1 <= check_int("page_size", page_size) <= PAGE_SIZE_MAX:
             message = f"page_size is {page_size}, it must be from 1 to {PAGE_SIZE_MAX}"
             raise InvalidRequest(Reason.QUERY_INVALID, message)
