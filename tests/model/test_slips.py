@@ -4,6 +4,7 @@ In slips.txt, each line of Python is followed by the start of its outcome, in wh
 """
 
 import ast
+import asyncio
 import inspect
 import json
 import re
@@ -20,8 +21,10 @@ from model.worlds import World
 from support.virtual_time import virtual_time
 
 import ringhold
-from ringhold import AsyncClient, AsyncResults, Index, Set
-from ringhold.api.client._core.hints import PREFIXES_MAX
+from ringhold import AsyncClient, AsyncResults, Index, Patch, RingholdError, Set
+from ringhold.api.client._core.calls import AttemptFailed
+from ringhold.api.client._core.hints import PATCHED_NAMES_MAX, PREFIXES_MAX
+from ringhold.api.errors import error_for
 
 PLAYERS = {
     name: {
@@ -205,7 +208,7 @@ async def test_a_mistaken_patch_warns_before_it_writes():
 
 @pytest.mark.long
 @virtual_time
-async def test_correct_patches_cost_one_read_in_all(monkeypatch):
+async def test_correct_patches_cost_few_reads(monkeypatch):
     async with client_of() as client:
         await reset(client)
         reads = []
@@ -219,3 +222,26 @@ async def test_correct_patches_cost_one_read_in_all(monkeypatch):
         for number, name in enumerate(PLAYERS):
             await client.patch(f"player/{name}", {"seen": {f"game{number}": True}}, add={"points": 1})
         assert reads == [[b"player/ann"]]
+        for length in range(2 * PATCHED_NAMES_MAX):
+            await client.patch("words", add={"word" + "s" * length: 1}, upsert=True)
+        assert len(reads) <= PATCHED_NAMES_MAX
+
+
+@pytest.mark.long
+@virtual_time
+async def test_the_read_before_a_patch_counts_towards_its_timeout(monkeypatch):
+    async def unanswered(effect):
+        await asyncio.sleep(effect.timeout_s)
+        return AttemptFailed(error_for("TIMED_OUT", "no answer"))
+
+    async with client_of() as client:
+        monkeypatch.setattr(client._sender.connections, "send", unanswered)
+        now = asyncio.get_running_loop().time
+        for write in (
+            lambda: client.patch("a", {"name": 1}, timeout=4),
+            lambda: client.transact().then(Patch("a", {"team": 1})).commit(timeout=4),
+        ):
+            started_at = now()
+            with pytest.raises(RingholdError):
+                await write()
+            assert now() - started_at < 4.01

@@ -613,7 +613,7 @@ class AsyncClient:
         )
         sender = self._sender
         call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
-        await check_patches(self, (mutation,), timeout)
+        call.spend(await check_patches(self, (mutation,), timeout))
         return await sender.run(call)
 
     async def touch(

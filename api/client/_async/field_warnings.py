@@ -18,6 +18,7 @@ from ...errors import RingholdError
 from .._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from .._core.outside_calls import running
 from .._core.wire import CheckedFilter
+from .._transport.channels import now_s
 from ..operations import EDIT_NAMES, Filter, Patch
 from ..results import Record
 from .sender import sender_of
@@ -256,8 +257,8 @@ def _literal_name_text(name: str) -> str:
     return f"the patch treats {name!r} as a literal name, and does not change {parent!r}. {remedy}"
 
 
-async def check_patches(client: "AsyncClient", operations: Iterable[object], timeout: Duration | None) -> None:
-    """Looks for misspelled fields, and for dots in a merge patch, where they are a part of the name."""
+async def check_patches(client: "AsyncClient", operations: Iterable[object], timeout: Duration | None) -> float:
+    """Looks for misspelled fields, and for dots in a merge patch. Returns the seconds that its requests took."""
     suspects = []
     patches = [each for each in operations if isinstance(each, Patch)]
     for place, patch in enumerate(patches):
@@ -269,13 +270,18 @@ async def check_patches(client: "AsyncClient", operations: Iterable[object], tim
             if len(suspects) == PATCHED_KEYS_MAX:
                 break
     if not suspects:
-        return
+        return 0.0
+    started_at = now_s()
+    timeout_s = probe_timeout_s(client, timeout)
     with suppress(RingholdError), running(None):  # the patch itself reports what concerns it
-        records = await client.get_many([key for key, _, _ in suspects], timeout=probe_timeout_s(client, timeout))
+        records = await client.get_many([key for key, _, _ in suspects], timeout=timeout_s)
         for (_, dotted, paths), record in zip(suspects, records, strict=True):
-            if record is not None:
-                _warn_of_hidden_fields(dotted, [record.value])
+            if record is None:
+                continue
+            _warn_of_hidden_fields(dotted, [record.value])
+            if now_s() - started_at < timeout_s:  # the write must keep some of its time
                 await _check_patched_record(client, record, paths, timeout)
+    return now_s() - started_at
 
 
 async def _check_patched_record(

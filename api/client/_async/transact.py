@@ -31,15 +31,15 @@ class AsyncTransaction:
         self._run = run
         self._parts = TransactRequest()
         self._operations: list[Operation] = []
-        self._check: Callable[[list[Operation], Duration | None], Awaitable[None]] | None = None
+        self._check: Callable[[list[Operation], Duration | None], Awaitable[float]] | None = None
         self._was_committed = False
 
     def __del__(self) -> None:
         if self._operations and not self._was_committed:
             warnings.warn("a transaction from transact() was never executed: call its commit()", stacklevel=2)
 
-    def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[None]]) -> Self:
-        """`check` gets the operations before a commit, and may warn."""
+    def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[float]]) -> Self:
+        """`check` gets the operations before a commit, may warn, and returns the seconds that it took."""
         self._check = check
         return self
 
@@ -68,6 +68,7 @@ class AsyncTransaction:
         Transactions across partitions need feature level 2. See `AsyncClient.set` for InDoubt.
         """
         self._was_committed = True
+        call = self._core.transact(self._parts, request_id, anchor, timeout)
         if self._check is not None:
-            await self._check(self._operations, timeout)
-        return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))
+            call.spend(await self._check(self._operations, timeout))
+        return await self._run(call)

@@ -609,7 +609,7 @@ class Client:
         )
         sender = self._sender
         call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
-        check_patches(self, (mutation,), timeout)
+        call.spend(check_patches(self, (mutation,), timeout))
         return sender.run(call)
 
     def touch(

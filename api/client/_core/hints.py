@@ -4,7 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from itertools import chain
+from itertools import chain, islice
 from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault, to_bytes
@@ -36,6 +36,9 @@ Suspicion: TypeAlias = Literal[
 
 SUBJECTS_MAX = 256
 """Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
+
+PATCHED_NAMES_MAX = 32
+"""That a client examines for typos. Each may cost a read, and names can be data, as in a word count."""
 
 PREFIXES_MAX = 4
 """Under which one field is examined. A program with a prefix for each user would otherwise use up SUBJECTS_MAX."""
@@ -108,10 +111,16 @@ class Suspicions:
 
     def take_patch(self, merge: Mapping[Any, object], edited: Iterable[object]) -> list[Path]:
         """All paths of a patch if it is the first to use a name that could be misspelled, and otherwise none."""
-        paths = [*merged_paths(merge), *(names_of(each) for each in edited if isinstance(each, str))]
-        unseen = set(chain(*paths)) - self._subjects["patched field"]
-        taken = [name for name in sorted(unseen) if _WORDS.fullmatch(name) and self.take("patched field", name)]
-        return paths if taken else []
+        seen = self._subjects["patched field"]
+        if len(seen) >= PATCHED_NAMES_MAX:
+            return []
+        edited_paths = (names_of(each) for each in edited if isinstance(each, str))
+        paths = list(islice(chain(merged_paths(merge), edited_paths), PATCHED_NAMES_MAX))
+        if len(paths) == PATCHED_NAMES_MAX:  # nobody has typed so many
+            return []
+        unseen = [name for name in chain(*paths) if name not in seen and _WORDS.fullmatch(name)]
+        seen.update(unseen)
+        return paths if unseen else []
 
     def take_field(self, kind: Suspicion, prefix: bytes, field: Hashable) -> bool:
         """Like `take`, for a field of the records under a prefix."""

@@ -21,6 +21,10 @@ TYPO_LENGTH_MIN = 4
 WRONG_LETTER_LENGTH_MIN = 7
 """The same for a replaced letter, as in "date" and "rate"."""
 
+FIELDS_MAX = 100
+UNIFORM_FIELDS_MAX = 8
+"""An object with more fields, or more that are all of one type, is probably a map whose names are data."""
+
 FOREIGN_NAMES = {
     **{name: f"did you mean '${name}'?" for name in ("and", "or", "nor")},
     **dict.fromkeys(("_id", "pk"), "the key is not a field, so use get() or a prefix"),
@@ -70,8 +74,10 @@ class RecordSample:
         for path in paths:
             if (depth := self._missing_depth(path)) is None:
                 continue
-            objects = [set(each) for each in self._values(path[:depth]) if isinstance(each, dict)]
-            shared = set.intersection(*objects) if objects else set()
+            objects = [each for each in self._values(path[:depth]) if isinstance(each, dict)]
+            if not objects or any(map(_is_map, objects)):
+                continue
+            shared = set(objects[0]).intersection(*objects)
             # A longer form, such as "emails" beside "email", is a likely new field.
             name = path[depth]
             meant = [each for each in shared - spelled if is_misspelling(name, each) and not name.startswith(each)]
@@ -99,6 +105,13 @@ class RecordSample:
             return f"did you mean {path_text((*parent, meant[0]))!r}?"
         nested = [(*parent, each, name) for each in sorted(known - spelled) if not name.isdigit()]
         return next((f"did you mean {path_text(each)!r}?" for each in nested if self.has(each)), None)
+
+
+def _is_map(members: dict[str, Any]) -> bool:
+    if len(members) > FIELDS_MAX:
+        return True
+    types = set(map(type, members.values()))
+    return len(members) > UNIFORM_FIELDS_MAX and len(types) == 1 and str not in types  # rows of strings are common
 
 
 def is_misspelling(name: str, known: str) -> bool:
