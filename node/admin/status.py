@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from ...api.errors import Reason, Unavailable
+from ...api.limits import Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRequest, Reply, Request, UnhealthyReplica
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
@@ -85,7 +86,7 @@ class ClusterStatusCollector:
         self._clock = clock
 
     async def topology(
-        self, deadline: float, ip_of: Callable[[str], str] = lambda _: ""
+        self, deadline: float, ip_of: Callable[[str], str] = lambda _: "", limits: Limits | None = None
     ) -> cluster_pb2.TopologyResponse:
         """The nodes and partitions, with the leaders and log times that the nodes report.
 
@@ -121,6 +122,8 @@ class ClusterStatusCollector:
             nodes=nodes,
             partitions=partitions,
             feature_level=topology.feature_level,
+            batch_operations_max=limits.batch_operations_max if limits else 0,
+            batch_bytes_max=limits.batch_bytes_max if limits else 0,
         )
 
     async def status(self, deadline: float) -> cluster_pb2.StatusResponse:

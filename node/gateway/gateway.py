@@ -132,7 +132,7 @@ class Gateway:
 
     def __init__(self, host: GatewayHost) -> None:
         groups, limits, clock, rng = host.groups, host.limits, host.clock, host.rng
-        self._topology, self._limits, self._rng = host.topology, limits, rng
+        self._topology, self.limits, self._rng = host.topology, limits, rng
         self.local_queries = LocalQueries(
             groups=groups, replica_set=host.replica_set, supervisor=host.supervisor, timeout_factor=host.timeout_factor
         )
@@ -201,7 +201,7 @@ class Gateway:
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
         key = request.key
-        self._limits.check_key(key)
+        self.limits.check_key(key)
         stale, topology = is_stale(request.consistency), self._topology()
         partition = partition_of(key, topology.partitions)
         if stale:
@@ -230,7 +230,7 @@ class Gateway:
                 return await self._patch_and_read(request, deadline, user)
         if getattr(request, "return_previous", False):
             # A transaction, because its outcome keeps the record that it has read: a retry returns the same one.
-            steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
+            steps = [encode_operation(READ, request.key), operation_of(request, self.limits)]
             outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
             if outcome.results and outcome.results[-1].refusal:
                 raise refusal_of(outcome.results[-1], header.log_time_ms, user)
@@ -243,7 +243,7 @@ class Gateway:
             response = mutation.response(version=result.version, header=header, previous=previous)
         else:
             request_id, topology = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._topology()
-            operation, owner = operation_of(request, self._limits), owner_at(topology.feature_level, user)
+            operation, owner = operation_of(request, self.limits), owner_at(topology.feature_level, user)
             check_enabled(operation, topology.feature_level)
             command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
             partition = partition_of(request.key, topology.partitions)
@@ -271,7 +271,7 @@ class Gateway:
         self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
     ) -> kv_pb2.PatchResponse:
         """A transaction, as for `return_previous`."""
-        steps = [operation_of(request, self._limits), encode_operation(READ, request.key)]
+        steps = [operation_of(request, self.limits), encode_operation(READ, request.key)]
         outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
         if outcome.results and outcome.results[-1].refusal:
             raise refusal_of(outcome.results[-1], header.log_time_ms, user)
@@ -287,8 +287,8 @@ class Gateway:
     ) -> kv_pb2.TransactResponse:
         """Raises the errors of its mutations."""
         feature_level = self._topology().feature_level
-        fit_edits_to_level(request, self._limits, feature_level)
-        lists = operations_of(request, self._limits)
+        fit_edits_to_level(request, self.limits, feature_level)
+        lists = operations_of(request, self.limits)
         check_operands_enabled(request, feature_level)
         count = sum(map(len, lists))
         check_size_enabled(count, feature_level)
@@ -305,8 +305,8 @@ class Gateway:
         Raises Unavailable or Overloaded if the outcome is still unknown; the call can be repeated. Raises
         InvalidRequest.
         """
-        self._limits.check_key(request.key)
-        self._limits.check_resolvable(request.request_id, request.anchor)
+        self.limits.check_key(request.key)
+        self.limits.check_resolvable(request.request_id, request.anchor)
         topology = self._topology()
         owner = owner_at(topology.feature_level, user)
         command = Command(request.request_id, request.anchor, is_resolve=True, owner=owner)
@@ -423,10 +423,10 @@ class Gateway:
         An error of one operation is reported in its result and does not affect the others. Raises InvalidRequest if the
         call as a whole exceeds a limit.
         """
-        check_batch(request, self._limits)
+        check_batch(request, self.limits)
         self.further_operations += max(0, len(request.operations) - 1)
         batch = BatchInProgress(
-            submitter=self.submitter, topology=self._topology, limits=self._limits, user=user, deadline=deadline
+            submitter=self.submitter, topology=self._topology, limits=self.limits, user=user, deadline=deadline
         )
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         response = await batch.run(request, request_id, self._batch_room)

@@ -214,7 +214,7 @@ METHODS: Final = {method.name: method for method in (
 
     # Every client needs it to find the leader of a key.
     administration(f"{CLUSTER}/Topology", cluster_pb2.TopologyRequest,
-                   lambda node: lambda _, deadline: node.status.topology(deadline, node.ip_of),
+                   lambda node: lambda _, deadline: node.status.topology(deadline, node.ip_of, node.gateway.limits),
                    check=anybody, is_diagnostic=True),
     administration(f"{CLUSTER}/Status", cluster_pb2.StatusRequest,
                    lambda node: deprecated.status(lambda _, deadline: node.status.status(deadline)),

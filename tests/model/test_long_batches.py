@@ -4,7 +4,7 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import Get, Increment, InvalidRequest, Set
+from ringhold import Get, Increment, Set
 
 pytestmark = pytest.mark.long
 
@@ -22,15 +22,15 @@ async def test_a_repeated_long_batch_applies_each_write_once_and_in_order():
 
 
 @virtual_time
-async def test_a_cut_batch_is_not_repeated_whole_on_a_node_with_higher_limits():
-    """The second chunk had another id, so its write would be applied again."""
+async def test_a_batch_within_raised_limits_stays_whole():
+    """Earlier clients send it whole, so its write has the batch's id, and it may have anchors."""
     async with client_of(batch_operations_max=2_000) as client:
         reads = [Get("n")] * 1_000
-        await client.batch([*reads, Increment("n")], request_id=b"id")
         partition = (await client.admin.explain("n")).partition
         anchor = (await client.admin.topology()).partitions[partition].log_time_ms
-        with pytest.raises(InvalidRequest, match="needs several requests"):
-            await client.batch([*reads, Increment("n", anchor=anchor)], request_id=b"id")
+        await client.batch([Increment("n", anchor=anchor)], request_id=b"id")
+        for write in (Increment("n"), Increment("n", anchor=anchor)):
+            assert (await client.batch([*reads, write], request_id=b"id"))[-1] == 1
         assert await client.increment("n") == 2
 
 

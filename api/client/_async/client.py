@@ -692,8 +692,9 @@ class AsyncClient:
         Writes to the same key are applied in order, unless they have their own `request_id`. A Get may or may not see
         the batch's writes.
 
-        A long list is sent in chunks of up to 1,000 operations and 3 MiB, and `timeout` applies to each. If a temporary
-        error outlasts that, the later chunks are not sent, and their operations return errors that are safe to retry.
+        A list that is too long for one request is sent in chunks of up to 1,000 operations and 3 MiB, and `timeout`
+        applies to each. If a temporary error outlasts that, the later chunks are not sent, and their operations return
+        errors that are safe to retry.
         """
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):

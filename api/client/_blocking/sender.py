@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ..._internal.arguments import Duration
 from ..._internal.redirects import Target
 from ...errors import RingholdError
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
@@ -143,7 +144,9 @@ class Sender:
         else:
             from .._core.long_batch import LongBatch
 
-            batch = LongBatch(whole, request_id)
+            if not self.core.routing.cluster_id:  # the topology has the limits
+                self.bulk_read(TopologyRequest(), timeout)
+            batch = LongBatch(whole, request_id, self.core.routing.batch_limits)
             for chunk in batch.chunks():
                 batch.record(chunk, self.connections.run_all(chunk.calls, self.outcome_of))
             results = batch.results

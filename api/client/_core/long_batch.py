@@ -2,6 +2,9 @@
 
 The cuts and the chunks' ids depend only on the operations and the batch's id. A repeated call therefore sends the same
 commands under the same ids, and each is applied once. Changing either rule breaks that across client releases.
+
+Clients up to 0.4.0 never cut, so a batch that nodes with raised limits accept stays whole. The nodes' limits decide
+only that, and never where the cuts are.
 """
 
 from collections.abc import Iterator, Sequence
@@ -9,6 +12,7 @@ from hashlib import sha256
 
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
+from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Get
 from .batch import list_items_in
@@ -19,8 +23,6 @@ from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 FRAMING_BYTES_MAX = 20
 """What a request adds to each operation: a tag, a length and an anchor."""
 
-CHUNK_BYTES_MAX = NODE_LIMITS.batch_bytes_max - NODE_LIMITS.request_id_bytes_max - FRAMING_BYTES_MAX
-
 NOT_REPEATABLE = (
     "this batch needs several requests, but an anchor or the ID of an InDoubt belongs to only one: "
     "resolve each InDoubt, or repeat the batch with the request_id that you first gave it and no anchors"
@@ -28,18 +30,22 @@ NOT_REPEATABLE = (
 
 
 class LongBatch:
-    """Send each of `chunks`, and `record` its outcomes before taking the next. `given_id` is the caller's id."""
+    """Send each of `chunks`, and `record` its outcomes before taking the next.
 
-    def __init__(self, whole: SplitBatch, given_id: bytes | None) -> None:
+    `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
+    """
+
+    def __init__(self, whole: SplitBatch, given_id: bytes | None, reported: Limits | None) -> None:
         self._whole = whole
         self._given_id = given_id
+        self._reported = reported
         self.results: list[OperationResult] = []
 
     def chunks(self) -> Iterator[SplitBatch]:
         whole = self._whole
         encoded = whole.encoded()
-        spans = list(chunk_spans(encoded))
-        if len(spans) == 1:
+        spans = list(chunk_spans(encoded, NODE_LIMITS))
+        if len(spans) == 1 or self._may_fit_raised_limits(encoded):
             yield whole
             return
         if self._repeats_one_request():  # a node might accept it whole, as the chunks stay below its limits
@@ -62,6 +68,11 @@ class LongBatch:
             unsent = len(self._whole.operations) - len(self.results)
             self.results += [not_sent(cause)] * unsent
 
+    def _may_fit_raised_limits(self, encoded: Sequence[kv_pb2.Operation]) -> bool:
+        if self._reported is None:
+            return True
+        return self._reported != Limits() and next(chunk_spans(encoded, self._reported)).stop == len(encoded)
+
     def _repeats_one_request(self) -> bool:
         """The id and anchor of an InDoubt belong to one chunk. With them, the other chunks would be applied again."""
         if not self._given_id:
@@ -70,15 +81,18 @@ class LongBatch:
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
 
 
-def chunk_spans(encoded: Sequence[kv_pb2.Operation]) -> Iterator[slice]:
+def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator[slice]:
+    bytes_max = limits.batch_bytes_max - limits.request_id_bytes_max - FRAMING_BYTES_MAX
+    # A node's limit of protobuf fields grows with that of operations.
+    items_max = BATCH_LIST_ITEMS_MAX * max(1, limits.batch_operations_max / NODE_LIMITS.batch_operations_max)
     start = chunk_bytes = chunk_items = 0
     for position, operation in enumerate(encoded):
         size = operation.ByteSize() + FRAMING_BYTES_MAX
         items = list_items_in(operation.set) + list_items_in(operation.patch)
         is_full = (
-            position - start == NODE_LIMITS.batch_operations_max
-            or chunk_bytes + size > CHUNK_BYTES_MAX
-            or chunk_items + items > BATCH_LIST_ITEMS_MAX
+            position - start == limits.batch_operations_max
+            or chunk_bytes + size > bytes_max
+            or chunk_items + items > items_max
         )
         if is_full and position > start:
             yield slice(start, position)

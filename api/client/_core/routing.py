@@ -23,6 +23,7 @@ from ...errors import (
     Unavailable,
     cluster_mismatch,
 )
+from ...limits import Limits
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header
 from .config import ClientConfig
@@ -111,6 +112,8 @@ class Routing:
         self.cluster_id = ""
         self.feature_level = 0
         """The highest that a topology has named."""
+        self.batch_limits: Limits | None = None
+        """The last that a node has reported. Nodes up to 0.4.0 report none."""
         self.reads_during_restores = 0
         """The number of responses with `version_may_return`."""
         self.is_first_release = False
@@ -236,6 +239,8 @@ class Routing:
         the newest term is kept, and so is what is known of the nodes if any term is old.
         """
         self._check_cluster(topology, source)
+        if operations_max := topology.batch_operations_max:
+            self.batch_limits = Limits(batch_operations_max=operations_max, batch_bytes_max=topology.batch_bytes_max)
         if topology.epoch < self._epoch:
             return
         if len(topology.partitions) != len(self._partitions):

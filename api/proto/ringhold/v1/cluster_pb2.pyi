@@ -116,7 +116,7 @@ class TopologyRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class TopologyResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "replication_factor", "nodes", "partitions", "feature_level")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "replication_factor", "nodes", "partitions", "feature_level", "batch_operations_max", "batch_bytes_max")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -124,6 +124,8 @@ class TopologyResponse(_message.Message):
     NODES_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    BATCH_OPERATIONS_MAX_FIELD_NUMBER: _ClassVar[int]
+    BATCH_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -131,7 +133,9 @@ class TopologyResponse(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[Node]
     partitions: _containers.RepeatedCompositeFieldContainer[Partition]
     feature_level: int
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., replication_factor: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[Partition, _Mapping]]] = ..., feature_level: _Optional[int] = ...) -> None: ...
+    batch_operations_max: int
+    batch_bytes_max: int
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., replication_factor: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[Partition, _Mapping]]] = ..., feature_level: _Optional[int] = ..., batch_operations_max: _Optional[int] = ..., batch_bytes_max: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ()
