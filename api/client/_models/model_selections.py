@@ -125,7 +125,7 @@ class ModelFilter:
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
-        self.sent = None if given is None else CheckedFilter(text_of(self.written))
+        self.sent: str | None = None if given is None else CheckedFilter(text_of(self.written))
 
     def _of_filter(self, given: Mapping[str, Any], scope: IndexScope) -> Part:
         met, inner = scope.entered(given)
