@@ -231,7 +231,7 @@ async def test_correct_patches_cost_few_reads(monkeypatch):
 @virtual_time
 async def test_the_read_before_a_patch_counts_towards_its_timeout(monkeypatch):
     async def unanswered(effect):
-        await asyncio.sleep(effect.timeout_s)
+        await asyncio.wait([asyncio.Future()], timeout=effect.timeout_s)
         return AttemptFailed(error_for("TIMED_OUT", "no answer"))
 
     async with client_of() as client:

@@ -146,7 +146,7 @@ class Sender:
 
             if not self.core.routing.cluster_id:  # the topology has the limits
                 self.bulk_read(TopologyRequest(), timeout)
-            batch = LongBatch(whole, request_id, self.core.routing.batch_limits)
+            batch = LongBatch(whole=whole, given_id=request_id, reported=self.core.routing.batch_limits)
             for chunk in batch.chunks():
                 batch.record(chunk, self.connections.run_all(chunk.calls, self.outcome_of))
             results = batch.results

@@ -35,7 +35,7 @@ class LongBatch:
     `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
     """
 
-    def __init__(self, whole: SplitBatch, given_id: bytes | None, reported: Limits | None) -> None:
+    def __init__(self, *, whole: SplitBatch, given_id: bytes | None, reported: Limits | None) -> None:
         self._whole = whole
         self._given_id = given_id
         self._reported = reported

@@ -451,7 +451,7 @@ class DocumentClient(WorkloadClient):
     async def _batch_outcomes(self, steps: Sequence[Step]) -> list[Any] | None:
         """None if the application has cancelled the call."""
         whole = self._core.batch([step.operation for step in steps], None, self._settings.timeout_s)
-        batch = LongBatch(whole, None, self._core.routing.batch_limits)
+        batch = LongBatch(whole=whole, given_id=None, reported=self._core.routing.batch_limits)
         for chunk in batch.chunks():
             (call,) = chunk.calls
             if (outcome := await self._outcome_unless_given_up(b"batch", call)) is None:

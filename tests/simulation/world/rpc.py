@@ -238,7 +238,10 @@ class ClientService:
             "ListQuotas": (usage_pb2.ListQuotasRequest, node.quotas.list_quotas),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Status": (cluster_pb2.StatusRequest, lambda _, deadline: overview.status(deadline)),
-            "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),
+            "Topology": (
+                cluster_pb2.TopologyRequest,
+                lambda _, deadline: overview.topology(deadline, limits=gateway.limits),
+            ),
         }
 
     async def handle(self, route: str, body: bytes) -> bytes:

@@ -105,7 +105,8 @@ def test_an_object_that_is_no_operation_is_refused() -> None:
 
 
 def long_batch(operations: list[Operation], request_id: bytes | None = None) -> LongBatch:
-    return LongBatch(core_with_topology().batch(operations, request_id, None), request_id, Limits())
+    whole = core_with_topology().batch(operations, request_id, None)
+    return LongBatch(whole=whole, given_id=request_id, reported=Limits())
 
 
 @pytest.mark.parametrize("reason", ["IN_DOUBT", "NO_QUORUM"])
@@ -140,7 +141,7 @@ def test_a_batch_with_the_anchor_of_one_request_is_refused() -> None:
 def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> None:
     whole = new_core().batch([Patch("k", add={f"f{number}": 1 for number in range(64)})] * 1_000, None, None)
     assert not whole.surely_fits
-    first, second = LongBatch(whole, None, Limits()).chunks()
+    first, second = LongBatch(whole=whole, given_id=None, reported=Limits()).chunks()
     assert len(first.operations) + len(second.operations) == 1_000
     request = kv_pb2.BatchRequest(operations=first.encoded())
     check_field_count(request.SerializeToString(), request.DESCRIPTOR, Reason.BATCH_TOO_LARGE, Limits())
@@ -152,4 +153,6 @@ def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> Non
 )
 def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limits | None, lengths: list[int]) -> None:
     whole = new_core().batch(sets([b"k"] * 4, bytes(2**20)), None, None)
-    assert [len(each.operations) for each in LongBatch(whole, None, reported).chunks()] == lengths
+    assert [
+        len(each.operations) for each in LongBatch(whole=whole, given_id=None, reported=reported).chunks()
+    ] == lengths
