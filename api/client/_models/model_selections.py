@@ -125,7 +125,7 @@ class ModelFilter:
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
-        self.sent: str | None = None if given is None else CheckedFilter(text_of(self.written))
+        self.sent = None if given is None else CheckedFilter(text_of(self.written))
 
     def _of_filter(self, given: Mapping[str, Any], scope: IndexScope) -> Part:
         met, inner = scope.entered(given)
@@ -231,7 +231,7 @@ class ModelFilter:
         written = all_of([self.written, condition])
         if condition and self._is_within_limits(written):
             self.written = written
-            self.sent = text_of(written)
+            self.sent = CheckedFilter(text_of(written))
 
     def require(self, test: Test) -> None:
         """Adds a test of the objects that the nodes know nothing of."""
@@ -302,9 +302,9 @@ class ModelFilter:
             earlier.written = with_filters(self.written, [text])
             if earlier.written == self.written or not self._is_within_limits(earlier.written):
                 return None
-            earlier.sent = text_of(earlier.written)
+            earlier.sent = CheckedFilter(text_of(earlier.written))
             return earlier
-        earlier.sent = text
+        earlier.sent = CheckedFilter(text)
         earlier.written = dict(decoded_filter(text))
         earlier.doubts = None
         return earlier
