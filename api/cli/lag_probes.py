@@ -52,7 +52,11 @@ def with_probed_lag(status: ClusterStatus, tls: Tls | None, *, is_gate: bool = F
     if any(each.feature_level_max > LEVEL_WITHOUT_LAG_MAX for each in silent):
         return degraded(status, "LAG_UNKNOWN", f"{silence_text(silent)}; set --endpoints to an upgraded node")
     if is_gate and any(each.feature_level_max == LEVEL_WITHOUT_LAG_MAX for each in silent):
-        return degraded(status, "LAG_UNKNOWN", f"{silence_text(silent)}; run this command on one of the nodes' hosts")
+        advice = (
+            "0.4.0 reports lag only over HTTP, so run this command on a host that reaches every node's HTTP port, "
+            "or check /health/caught-up on each node and then run it without --wait"
+        )
+        return degraded(status, "LAG_UNKNOWN", f"{silence_text(silent)}; {advice}")
     if silent:
         # Monitoring must still work where only gRPC is forwarded. Before 0.4.0, a node far behind shows as REBUILDING.
         print_note(f"warning: {silence_text(silent)}")
