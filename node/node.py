@@ -40,6 +40,7 @@ from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
 from .own_records.saved_tallies import load_tallies
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
+from .peers.bandwidth import serve_padding
 from .peers.dial_log import DialLog
 from .peers.exchange import RequestServer
 from .peers.incarnations import Incarnations
@@ -287,7 +288,7 @@ class RunningNode:
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),
             "claims": at_once(self.claim_audit.lookup.serve),
-            "padding": at_once(lambda _: Reply()),
+            "padding": at_once(serve_padding),
             "snapshot_advice": at_once(self._snapshot_advisor.serve),
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),

@@ -6,8 +6,9 @@ from contextlib import suppress
 from itertools import cycle, islice
 from math import ceil
 
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Request
+from ...api.errors import Reason
+from ...api.limits import KIB, too_large
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from .exchange import Exchange, RequestLost, RequestNotSent
 
 TEST_S = 2.0
@@ -16,6 +17,13 @@ TEST_S = 2.0
 PADDING_BYTES = 64 * KIB
 REQUESTS_IN_FLIGHT = 12
 """Other requests wait behind these: 0.6 s at the minimum bandwidth. With fewer, round trips limit the rate."""
+
+
+def serve_padding(request: Request) -> Reply:
+    """Raises InvalidRequest."""
+    if (size := len(request.padding)) > PADDING_BYTES:
+        raise too_large(Reason.MESSAGE_TOO_LARGE, "the padding", size, PADDING_BYTES)
+    return Reply()
 
 
 async def can_send(exchange: Exchange, peers: Sequence[str], bytes_per_s: float, timeout_factor: float) -> bool:

@@ -168,7 +168,7 @@ class SnapshotAdvisor:
         """Take the advice if the snapshot can begin at once, while it is still safe, and fits beside the old rows."""
         advice, installer = request.snapshot_advice, self._installer
         replica = self._replica_set.replicas.get(advice.group)
-        if replica is None or replica.leader != advice.leader:
+        if replica is None or replica.is_leader or replica.leader != advice.leader:
             return Reply()
         if advice.table_engine != self._replica_set.engine.name or not installer.accepts_tables(advice.group):
             return Reply()
