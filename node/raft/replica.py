@@ -1161,7 +1161,7 @@ class Replica(Generic[Pending]):
         window, in_flight = self.support.catch_up_windows[node], progress.next - 1 - progress.match
         if in_flight >= STORED_ENTRIES_IN_FLIGHT_MAX * self.support.timeout_factor:
             return
-        is_paced = now < self.support.writers_delayed_until and self._can_do_without(node, now)
+        is_paced = now < self.support.writers_delayed_until and self._may_pace(node, progress, now)
         if is_paced and not window.is_due(progress, self.log.appended_bytes, now):
             return
         if not window.take_turn(self.group, now):
@@ -1178,9 +1178,9 @@ class Replica(Generic[Pending]):
             progress.paced_until_bytes = self.log.appended_bytes
         self._send_append(node, progress, append, now)
 
-    def _can_do_without(self, node: str, now: float) -> bool:
-        """Whether a member has fallen behind, and no commit waits for it."""
-        if self.standing_of(node, now) is not Standing.BEHIND:
+    def _may_pace(self, node: str, progress: Progress, now: float) -> bool:
+        """Whether a member has fallen behind, has not been paced for too long, and no commit waits for it."""
+        if self.standing_of(node, now) is not Standing.BEHIND or not progress.lag.allows_pacing(now):
             return False
         return self.configuration.has_quorum(lambda voter: self.is_in_step(voter, now))
 

@@ -12,6 +12,9 @@ LAG_S_MAX = 5.0
 """A replica has caught up if it is known to have everything that was committed this long ago. Lower: ordinary lag under
 full load makes the verdict flap. Higher: writes can pause for longer when the next node stops."""
 
+PACING_ALLOWED_S_MIN = 120.0
+"""A member may be paced (catch_up.py) for twice its absence, or for this long. A rolling restart waits ten minutes."""
+
 
 class Standing(Enum):
     """Whether a member is working, or the first reason why it is not."""
@@ -37,6 +40,7 @@ class LagClock:
     behind_since: float = inf
     _sampled_index: int = 0
     _sampled_at: float = inf
+    _pacing_ends_at: float | None = None
 
     def observe(self, match: int, commit_index: int, now: float) -> None:
         if match >= commit_index:
@@ -44,3 +48,11 @@ class LagClock:
         elif match >= self._sampled_index:
             self.behind_since = min(self._sampled_at, now)
             self._sampled_index, self._sampled_at = commit_index, now
+        if now - self.behind_since < LAG_S_MAX:
+            self._pacing_ends_at = None
+
+    def allows_pacing(self, now: float) -> bool:
+        """The first call starts the time limit. The pace follows new writes, so a past burst could take hours."""
+        if self._pacing_ends_at is None:
+            self._pacing_ends_at = now + max(PACING_ALLOWED_S_MIN, 2 * (now - self.behind_since))
+        return now < self._pacing_ends_at

@@ -4,11 +4,14 @@ Heartbeats tell the node what its groups' present leaders send. It sends as much
 groups. See docs/internals/consensus.md#leaders-with-slow-links.
 """
 
+from math import inf
+
 from ...ring.topology import NodeState
 from ..context import NodeContext
 from ..peers.bandwidth import can_send
 from ..peers.exchange import Exchange
 from ..raft.link_offers import ASSUMED_BYTES_PER_S
+from ..replication.link_health import BACKOFF_S_MIN
 from ..replication.replication import Replication
 from ..snapshots.installation import InstallCounts
 
@@ -41,6 +44,7 @@ class LinkTrial:
         self._read_bytes = replication.groups.read_bytes
         self._offers = replication.support.link_offers
         self._settled_rounds = self._failures = 0
+        self._retry_at = -inf
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -53,7 +57,7 @@ class LinkTrial:
                 offers.is_proven = False
             elif not offers.is_proven and self._has_settled(clock.now()):
                 self._settled_rounds += 1
-                if self._settled_rounds >= SETTLED_ROUNDS_MIN:
+                if self._settled_rounds >= SETTLED_ROUNDS_MIN and clock.now() >= self._retry_at:
                     await self._test()
 
     def _has_settled(self, now: float) -> bool:
@@ -73,5 +77,11 @@ class LinkTrial:
             self._failures = 0
             return
         self._failures += 1
-        if self._failures >= FAILURES_MAX:
+        if self._failures < FAILURES_MAX:
+            return
+        now = self._context.clock.now()
+        if support.does_any_peer_refuse_leadership(now):
+            # If this node refused too, a leader that stops or whose disk fails might find no successor.
+            self._retry_at = now + BACKOFF_S_MIN
+        else:
             self._transfers.link_health.fail_test()

@@ -23,6 +23,7 @@ from ringhold.node.node import RunningNode
 from ringhold.node.peers.transport import SnapshotRefused
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.replication import link_health
+from ringhold.node.replication.traffic import Traffic
 from ringhold.node.snapshots import installer, race, snapshots, source
 from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of
@@ -319,6 +320,29 @@ def test_a_joiner_gets_a_busy_partition_only_if_its_link_can_lead_it(call: str, 
                     break
         assert (joiner.node_id in leaders) == (link_mib > 2)
         assert transfers.leadership_blockers == (() if link_mib > 2 else ("link slow",))
+
+    run_without_faults(scenario)
+
+
+def test_a_leader_can_drain_after_both_followers_fail_the_link_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As at the last step of a rolling restart. Only one of them refuses leadership."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await limit_all_links(cluster, TEN_MBIT)
+        last, *restarted = cluster.machines
+        offers = {}
+        monkeypatch.setattr(Traffic, "offers", lambda *_: offers)
+        for machine in restarted:
+            await machine.stop()
+            offers[machine.node_id] = 2 * TEN_MBIT
+            machine.boot()
+            await pass_time(4)
+        await pass_time(18)
+        assert all(machine.node._link_trial._failures >= 3 for machine in restarted)
+        replicas = last.node.replication.replica_set.replicas.values()
+        assert any(replica.is_leader for replica in replicas)
+        await cluster.run_on(last.name, lambda node: node.replication.transfer_leaderships())
+        assert not any(replica.is_leader for replica in replicas)
 
     run_without_faults(scenario)
 

@@ -1,6 +1,7 @@
 """A member that was away catches up from the log, unless a snapshot is cheaper or the disks have no room for it."""
 
 import asyncio
+from math import inf
 
 import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
@@ -11,6 +12,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.memory_budget import BUDGET_BYTES_MIN, MemoryBudget
+from ringhold.node.raft import standing
 from ringhold.node.raft.log import ENTRIES_IN_MEMORY_MAX, Log
 from ringhold.node.raft.progress import STORED_ENTRIES_IN_FLIGHT_MAX
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
@@ -150,3 +152,20 @@ async def test_a_damaged_entry_in_a_long_log_causes_a_snapshot() -> None:
         nodes["n1"].engine.write(WriteBatch({keyspace.log_key(1, 100): b"damaged"}))
         nodes.restart("n3")
         assert await snapshots_until_settled(nodes) == 1
+
+
+@virtual_time
+async def test_pacing_ends_although_writers_stay_delayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The group has gone quiet, so its pace is one message in two seconds. Each absence has its own time limit."""
+    monkeypatch.setattr(standing, "PACING_ALLOWED_S_MIN", 1.0)
+    async with groups_cluster(1) as nodes:
+        leader = nodes["n1"].replication
+        leader.support.writers_delayed_until = inf
+        for first in (0, 24):
+            nodes.crash("n3")
+            await write(nodes, range(first, first + 24), per_s=4, size=130 * KIB)
+            nodes.restart("n3")
+            await pass_time(8)
+            assert leader.replica_set.replicas[1].entries_behind("n3") > 15
+            await pass_time(8)
+            assert leader.replica_set.replicas[1].entries_behind("n3") == 0
