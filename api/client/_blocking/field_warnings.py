@@ -156,7 +156,9 @@ def check_filter(selection: Selection, *, found_nothing: bool = False) -> None:
     root = parse_filter(filter_text(selection.filter)).root
     suspicions = sender_of(selection.client).suspicions
     operands = operands_by_path(root)
-    paths = [each for each in operands if suspicions.take_field("field", selection.scope, each)]
+    # An earlier, correct use of a field must not hide a comparison with the wrong type.
+    types = {path: frozenset(type(it.value) for it in used if it is not None) for path, used in operands.items()}
+    paths = [each for each in operands if suspicions.take_field("field", selection.scope, (each, types[each]))]
     compared = sorted(compared_with_numbers(root)) if found_nothing else []
     numeric = [each for each in compared if suspicions.take_field("numeric text", selection.scope, each)]
     if not paths and not numeric:
