@@ -154,6 +154,8 @@ class Support:
         """Until when heartbeats say that the readiness probe has found this node behind (admin/catching_up.py)."""
         self.peers_fallen_behind: set[str] = set()
         """The peers whose newest heartbeats say so."""
+        self.best_sync_s = 0.0
+        """How fast this node's disk can sync, without the delays of a busy moment; 0 if that is unknown."""
         self.usual_sync_s = 0.0
         """How long a sync of this node takes; 0 if that is unknown."""
         self.usual_syncs_s: dict[str, float] = {}

@@ -122,6 +122,8 @@ class DiskHealth:
         self._judged_at = now
         before = self.state
         self._support.usual_sync_s = median_high(self._syncs_s or (0.0,))
+        proven_s = max(0.0, median_low(self._proven_s or (0.0,)))
+        self._support.best_sync_s = min([proven_s, *self._syncs_s])
         self._support.is_disk_stalled = self._is_stalled()
         self._judge_speed(now)
         return None if self.state is before else DiskHealthChanged(self.state, self.usual_sync_s, self.peers_sync_s)

@@ -216,7 +216,7 @@ class SnapshotInstaller:
 
     def accepts_tables(self, group: int) -> bool:
         """On a full disk, there may be no room for the flush that table files need."""
-        return not self._disk_reserve.is_short and self._replica_set.replicas[group].support.usual_sync_s <= SYNC_S_MAX
+        return not self._disk_reserve.is_short and self._replica_set.replicas[group].support.best_sync_s <= SYNC_S_MAX
 
     def _choose_tables(self, installation: Installation) -> None:
         """Ask for table files if possible."""

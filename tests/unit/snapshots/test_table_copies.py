@@ -163,3 +163,17 @@ async def test_the_cpu_time_of_a_child_paces_its_tables(monkeypatch):
         nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
         await eventually(lambda: nodes["n3"].installer.counts.completed)
     assert taken_at[1] - taken_at[0] == pytest.approx(0.4, abs=0.05)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("fastest_s", "late_s", "accepts"), [(0.001, 0, True), (0.05, 0.02, True), (0.05, 0, False)])
+@virtual_time
+async def test_a_busy_moment_is_not_taken_for_a_slow_disk(fastest_s, late_s, accepts):
+    """A node is busiest just after it has joined, and its choice holds for a whole transfer."""
+    async with groups_cluster(1) as nodes:
+        health = nodes["n3"].replication.disk_health
+        now = nodes.clock.now() + 1
+        for sync_s in [0.05] * 8 + [fastest_s]:
+            health.observe(now, late_s=late_s, ended_s=sync_s, running_s=0)
+        health.judge(now + 1)
+        assert nodes["n3"].installer.accepts_tables(1) is accepts
