@@ -54,7 +54,7 @@ class ClaimCollector:
         self._is_running = False
         self._contents: list[tuple[int, int]] = []
         """The revision and the number of claims of each local replica."""
-        self._changed_at = context.clock.now()
+        self._changed_at = 0.0
         self._positions: dict[bytes, bytes] = {}
         """Where the next page begins, by the start of the stored keys of one index in one group."""
 
