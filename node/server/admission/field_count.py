@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from functools import cache
 
 from google.protobuf.descriptor import Descriptor
+from google.protobuf.internal import api_implementation
 
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
@@ -17,6 +18,11 @@ FIELDS_PER_OPERATION = 32
 """More than an operation has besides its index entries."""
 FIELDS_MIN = 50_000
 """More than the largest change of access rules has."""
+
+COUNTS_LEAVES = api_implementation.Type() == "python"
+"""A field that is repeated in an innermost message takes no memory, but the pure-Python parser is slow to read it."""
+LEAF_FACTOR = 4
+"""With those, each item of a list counts up to so many times."""
 
 VARINT, FIXED_64, SIZED, FIXED_32 = 0, 1, 2, 5
 FIXED_BYTES = {FIXED_64: 8, FIXED_32: 4}
@@ -29,6 +35,8 @@ DEPTH_MAX = 100
 def check_field_count(encoded: bytes, descriptor: Descriptor, reason: Reason, limits: Limits) -> None:
     """Raises InvalidRequest for a request that would be expensive to parse, and invalid afterwards."""
     limit = max(FIELDS_MIN, limits.batch_operations_max * (limits.index_entries_max + FIELDS_PER_OPERATION))
+    if COUNTS_LEAVES:
+        limit *= LEAF_FACTOR
     if has_more_fields(encoded, descriptor, limit):
         message = f"a list in the request is too long: the request has more than {limit} fields"
         raise InvalidRequest(reason, message, {"limit": str(limit)})
@@ -48,6 +56,8 @@ def has_more_fields(encoded: bytes, descriptor: Descriptor, count_max: int) -> b
 def inner_messages(descriptor: Descriptor) -> Mapping[int, Descriptor]:
     """The fields of a message, by their tags, that are messages with further messages or lists."""
     inner = {field.number << 3 | SIZED: field.message_type for field in descriptor.fields if field.message_type}
+    if COUNTS_LEAVES:
+        return inner
     return {tag: each for tag, each in inner.items() if any(f.is_repeated or f.message_type for f in each.fields)}
 
 

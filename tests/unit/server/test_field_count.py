@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server.admission import field_count
 from ringhold.node.server.admission.field_count import check_field_count, has_more_fields
 from ringhold.node.server.methods import KV, METHODS
 
@@ -47,3 +48,11 @@ def test_the_largest_valid_batch_passes():
 def test_any_bytes_get_an_answer(encoded):
     """The walk ends without an error where a message is malformed."""
     assert not has_more_fields(encoded + b"\xff" * 500, kv_pb2.BatchRequest.DESCRIPTOR, 210)
+
+
+@pytest.mark.parametrize("is_pure_python", [False, True])
+def test_repeats_in_an_innermost_message_count_only_for_the_slow_parser(monkeypatch, is_pure_python):
+    monkeypatch.setattr(field_count, "COUNTS_LEAVES", is_pure_python)
+    monkeypatch.setattr(field_count, "inner_messages", field_count.inner_messages.__wrapped__)
+    get_with_50_keys = bytes([10, 102, 10, 100]) + bytes([10, 0]) * 50
+    assert has_more_fields(get_with_50_keys, kv_pb2.BatchRequest.DESCRIPTOR, 10) == is_pure_python
