@@ -4,7 +4,8 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import Get, Increment, Set
+from ringhold import Get, Increment, RingholdError, Set
+from ringhold.api.client._core.long_batch import LongBatch
 
 pytestmark = pytest.mark.long
 
@@ -42,3 +43,17 @@ async def test_a_batch_is_cut_by_its_size():
         results = await client.batch(Set(str(number), bytes(160_000), {"tag": iter("a")}) for number in range(21))
         assert [type(each) for each in results] == [int] * 21
         assert await client.count_matches("tag", "a") == 21
+
+
+@virtual_time
+async def test_a_cut_batch_is_not_repeated_whole_after_the_limits_were_raised(monkeypatch):
+    """Its second chunk had another id, so that write would be applied again."""
+    async with client_of(batch_operations_max=2_000) as client:
+        operations = [*[Get("n")] * 1_000, Increment("n", ttl=600)]
+        with monkeypatch.context() as earlier:
+            earlier.setattr(LongBatch, "_may_fit_raised_limits", lambda *_: False)
+            await client.batch(operations, request_id=b"id")
+        with pytest.raises(RingholdError, match="under other batch limits"):
+            await client.batch(operations, request_id=b"id")
+        assert (await client.batch(operations, request_id=b"another"))[-1] == 2
+        assert (await client.get("n")).ttl_s

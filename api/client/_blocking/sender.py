@@ -147,6 +147,9 @@ class Sender:
             if not self.core.routing.cluster_id:  # the topology has the limits
                 self.bulk_read(TopologyRequest(), timeout)
             batch = LongBatch(whole=whole, given_id=request_id, reported=self.core.routing.batch_limits)
+            if (marker := batch.marker()) is not None:
+                (result,) = self.batch([marker], None, timeout)
+                batch.check_marker(result)
             for chunk in batch.chunks():
                 batch.record(chunk, self.connections.run_all(chunk.calls, self.outcome_of))
             results = batch.results

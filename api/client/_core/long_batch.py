@@ -14,10 +14,10 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Get
+from ..operations import Get, Touch
 from .batch import list_items_in
 from .retry_groups import OperationResult
-from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
+from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn, without_doubt
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 
 FRAMING_BYTES_MAX = 20
@@ -28,9 +28,16 @@ NOT_REPEATABLE = (
     "resolve each InDoubt, or repeat the batch with the request_id that you first gave it and no anchors"
 )
 
+LIMITS_CHANGED = (
+    "this request_id was used for another batch, or under other batch limits of the nodes. Nothing was sent, because "
+    "writes could be applied twice: read the records to learn which of them the earlier call applied"
+)
+
+UNREACHABLE_VERSION = 2**62
+
 
 class LongBatch:
-    """Send each of `chunks`, and `record` its outcomes before taking the next.
+    """Send the `marker`, if any. Then send each of `chunks`, and `record` its outcomes before taking the next.
 
     `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
     """
@@ -39,18 +46,38 @@ class LongBatch:
         self._whole = whole
         self._given_id = given_id
         self._reported = reported
+        self._encoded = whole.encoded()
+        self._spans = list(chunk_spans(self._encoded, NODE_LIMITS))
+        self._stays_whole = len(self._spans) == 1 or self._may_fit_raised_limits(self._encoded)
         self.results: list[OperationResult] = []
 
+    def marker(self) -> Touch | None:
+        """A write whose condition fails, but whose stored outcome records whether the caller's batch was cut.
+
+        If the nodes' limits change before the call is repeated, the marker differs and the partition rejects its id.
+        """
+        write = next((each for each in self._whole.operations if not isinstance(each, Get)), None)
+        if write is None or not self._given_id or self._reported is None or len(self._spans) == 1:
+            return None
+        request_id = sha256(b"marker of %b" % self._given_id).digest()[:REQUEST_ID_BYTES]
+        return Touch(write.key, None, request_id, if_version=UNREACHABLE_VERSION + self._stays_whole)
+
+    def check_marker(self, result: OperationResult) -> None:
+        if isinstance(result, InDoubt):
+            raise without_doubt(result)
+        if isinstance(result, TRANSIENT_ERRORS):
+            raise result
+        if isinstance(result, RingholdError) and result.reason == Reason.REQUEST_ID_REUSED:
+            raise error_for(Reason.REQUEST_ID_REUSED, LIMITS_CHANGED)
+
     def chunks(self) -> Iterator[SplitBatch]:
-        whole = self._whole
-        encoded = whole.encoded()
-        spans = list(chunk_spans(encoded, NODE_LIMITS))
-        if len(spans) == 1 or self._may_fit_raised_limits(encoded):
+        whole, encoded = self._whole, self._encoded
+        if self._stays_whole:
             yield whole
             return
         if self._repeats_one_request():  # a node might accept it whole, as the chunks stay below its limits
             raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
-        for number, span in enumerate(spans):
+        for number, span in enumerate(self._spans):
             if len(self.results) < len(encoded):
                 yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
 
