@@ -4,8 +4,9 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import Get, Increment, RingholdError, Set
+from ringhold import Delete, Get, Increment, RingholdError, Set
 from ringhold.api.client._core.long_batch import LongBatch
+from ringhold.node.raft.support import Support
 
 pytestmark = pytest.mark.long
 
@@ -57,3 +58,19 @@ async def test_a_cut_batch_is_not_repeated_whole_after_the_limits_were_raised(mo
             await client.batch(operations, request_id=b"id")
         assert (await client.batch(operations, request_id=b"another"))[-1] == 2
         assert (await client.get("n")).ttl_s
+
+
+@virtual_time
+async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypatch):
+    """Its marker needs no space, deletes nothing, and still notices other limits."""
+    async with client_of() as client:
+        await client.batch([Set("kept", "1"), Set("gone", "1")])
+        monkeypatch.setattr(Support, "is_disk_full", property(lambda _: True, lambda *_: None), raising=False)
+        with pytest.raises(RingholdError, match="disk is full"):
+            await client.set("new", "1")
+        operations = [Delete("kept", if_version=12_345), *[Get("kept")] * 999, Delete("gone")]
+        await client.batch(operations, request_id=b"id")
+        assert [each is not None for each in await client.get_many(["kept", "gone"])] == [True, False]
+        monkeypatch.setattr(LongBatch, "_may_fit_raised_limits", lambda *_: True)
+        with pytest.raises(RingholdError, match="under other batch limits"):
+            await client.batch(operations, request_id=b"id")

@@ -14,7 +14,7 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Get, Touch
+from ..operations import Delete, Get, Touch
 from .batch import list_items_in
 from .retry_groups import OperationResult
 from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn, without_doubt
@@ -51,7 +51,7 @@ class LongBatch:
         self._stays_whole = len(self._spans) == 1 or self._may_fit_raised_limits(self._encoded)
         self.results: list[OperationResult] = []
 
-    def marker(self) -> Touch | None:
+    def marker(self) -> Delete | Touch | None:
         """A write whose condition fails, but whose stored outcome records whether the caller's batch was cut.
 
         If the nodes' limits change before the call is repeated, the marker differs and the partition rejects its id.
@@ -60,7 +60,10 @@ class LongBatch:
         if write is None or not self._given_id or self._reported is None or len(self._spans) == 1:
             return None
         request_id = sha256(b"marker of %b" % self._given_id).digest()[:REQUEST_ID_BYTES]
-        return Touch(write.key, None, request_id, if_version=UNREACHABLE_VERSION + self._stays_whole)
+        version = UNREACHABLE_VERSION + self._stays_whole
+        if isinstance(write, Delete):  # a full disk accepts only deletes
+            return Delete(write.key, request_id, if_version=version)
+        return Touch(write.key, None, request_id, if_version=version)
 
     def check_marker(self, result: OperationResult) -> None:
         if isinstance(result, InDoubt):
