@@ -4,14 +4,16 @@ import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from inspect import unwrap
 from itertools import count
-from threading import Event, Thread
+from threading import Event, Thread, Timer
 
 import pytest
 from support.nodes import node_processes, running_nodes
 from support.rivals import as_rival
 
 from ringhold import AsyncClient, Client, InvalidRequest
+from ringhold.api.client._core.function_threads import follow_threads
 
 pytestmark = pytest.mark.long
 
@@ -159,3 +161,17 @@ def test_another_callers_write_on_the_same_worker_causes_a_retry(client):
 
     with ThreadPoolExecutor(1) as pool:
         assert client.transaction(function) == 11
+
+
+def test_a_timers_write_happens_once_if_a_tracer_has_replaced_its_start(client, monkeypatch):
+    def function(txn):
+        txn.increment("timer", 10)
+        timer = Timer(0, client.increment, ["timer"])
+        timer.start()
+        timer.join()
+
+    monkeypatch.setattr(Timer, "start", unwrap(Thread.start))
+    follow_threads.cache_clear()
+    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
+        client.transaction(function, timeout=10)
+    assert client.get("timer").value == b"1"

@@ -8,7 +8,7 @@ transaction function, the wrappers only forward the call.
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cache, wraps
-from threading import Thread
+from threading import Thread, Timer
 from types import MethodType
 from typing import Any
 
@@ -19,6 +19,8 @@ from .outside_calls import FunctionRun, current_run, running
 def follow_threads() -> None:
     """Installs the wrappers. If two threads race to do so, wrapping twice is harmless."""
     Thread.start = attributing_start(Thread.start)  # type: ignore[method-assign]
+    if "start" in vars(Timer):  # OpenTelemetry's wrapper, which calls the earlier `Thread.start`
+        Timer.start = attributing_start(Timer.start)  # type: ignore[method-assign]
     ThreadPoolExecutor.submit = attributing_submit(ThreadPoolExecutor.submit)  # type: ignore[method-assign]
 
 
