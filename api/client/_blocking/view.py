@@ -236,7 +236,11 @@ class View(Generic[Decoded]):
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on the view's records under `prefix`. Index names are shared by the whole cluster."""
+        from .._core.hints import warn_of_doubled_view_prefix  # most programs start faster without it
+
         whole = self.key(prefix)
+        if whole == 2 * self.prefix:
+            warn_of_doubled_view_prefix(whole)
         later: dict[str, Any] = {"rules": rules, "filter": filter}  # a subclass written for 0.2.0 lacks them
         optional = {option: value for option, value in later.items() if value is not None}
         return self._index(

@@ -60,6 +60,7 @@ _WORDS = re.compile(r"(?:[^\W\d]|[- ]){4,}")
 """Short names differ by one letter on purpose, and names with digits or dots are usually data."""
 _WILDCARD = re.compile(rb"[/:][*%]\Z")
 _REPEATED_PREFIX = re.compile(rb"([A-Za-z_]{3,}[/:])\1")
+_REPEATED_PREFIX_TEXT = "the prefix is {}: a view or a collection adds its own prefix, so omit it"
 _UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
 
 
@@ -205,7 +206,13 @@ def warn_of_odd_prefix(prefix: str | bytes | None) -> None:
     if _WILDCARD.search(text):
         warn_program(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
     elif _REPEATED_PREFIX.fullmatch(text):
-        warn_program(f"the prefix is {format_key(text)}: a view or a collection adds its own prefix, so omit it")
+        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(text)))
+
+
+def warn_of_doubled_view_prefix(doubled: bytes) -> None:
+    """Covers what `warn_of_odd_prefix` must accept because it does not know the view, such as "de/de/"."""
+    if doubled.endswith((b"/", b":")) and not _REPEATED_PREFIX.fullmatch(doubled):
+        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
 
 
 def warn_of_update_operators(merge: Mapping[Any, object]) -> None:
