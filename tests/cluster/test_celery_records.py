@@ -211,7 +211,7 @@ def test_a_failing_hook_does_not_end_the_retries(app, caplog):
     with LossyClient() as lossy:
         app.backend.client = lossy
         header_of(app, 1)
-        lossy.calls_left = 1
+        lossy.calls_left = 2  # the first only checks the field names of a patch, and may fail
         (task,) = tasks_of(app, 1)
         app.backend.on_chord_part_return(task, "SUCCESS", 7)
     assert bodies(app) == [[7]]

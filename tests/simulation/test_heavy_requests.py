@@ -134,7 +134,7 @@ async def test_a_batch_of_arrays_is_derived_once_and_in_slices(derived):
         await iteration_with(lambda: node.replication.admission.pending_commands)
         assert node.replication.proposals.preparations.by_group
         assert (await heavy, await light) == ([], 1)
-    assert sum(derived.sums) == 1_001
+    assert sum(derived.sums) == 1_000, "the light record is derived directly"
     assert max(derived.sums) <= 2 * ARRAYS_PER_SLICE + 2
 
 
