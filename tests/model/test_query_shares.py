@@ -53,8 +53,10 @@ async def answers(client):
 @virtual_time
 async def test_shares_give_what_a_gateway_gives(routes, limits):
     async with client_of(nodes=3, **limits) as client:
+        await store_users(client)
         with replaced("QUERY_SHARES_LEVEL", 99):
-            await store_users(client)  # creating an index makes a query too
+            await answers(client)  # the first use of a field samples records with a scan, which may use shares
+            routes.clear()
             expected = await answers(client)
         assert not routes["share"]
         await client.query({"town": 1}).count()
