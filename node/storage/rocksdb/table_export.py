@@ -17,6 +17,9 @@ PARTS_AHEAD_MAX = 16
 STARTS_MAX = 3
 """A child fails before its first part if the engine deletes a file while the child opens the database."""
 
+NICENESS = 10
+"""Requests come first. With a much higher value, a busy machine would copy tables more slowly than rows."""
+
 
 class ChildExport:
     """A TableExport. `thread` ends after the child has."""
@@ -65,6 +68,8 @@ class ChildExport:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         ) as child:
+            # If the child did this itself, its imports would compete with requests.
+            os.setpriority(os.PRIO_PROCESS, child.pid, os.getpriority(os.PRIO_PROCESS, 0) + NICENESS)
             assert child.stdin is not None
             assert child.stdout is not None
             assert child.stderr is not None

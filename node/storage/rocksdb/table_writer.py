@@ -36,9 +36,6 @@ ROWS_PER_SCAN = 1024
 TABLE_S_MAX = 10.0
 """A table ends early on a slow link. Until it ends, its changed keys pile up and the process keeps old files open."""
 
-NICENESS = 5
-"""Requests come first. With a much higher value, a busy machine would copy tables more slowly than rows."""
-
 
 class TableOrder(NamedTuple):
     """Keys are in hexadecimal. `sequence` is RocksDB's number of the last write that the table must reflect."""
@@ -154,7 +151,6 @@ def send(parts: Iterator[TablePart]) -> None:
 def main() -> NoReturn:
     """Never closes the database: RocksDB might take the files that the node has created since for obsolete."""
     try:
-        os.nice(NICENESS)
         order = TableOrder(*json.load(sys.stdin))
         database = open_complete(order)
         send(parts_of(database, order))
