@@ -55,12 +55,16 @@ def test_a_wal_file_that_disappears_during_the_opening_is_noticed(order, monkeyp
 @pytest.mark.long
 def test_a_table_ends_before_a_file_that_has_disappeared(order, tmp_path):
     """The scan neither skips the file nor takes it for the end of the range."""
+    all_rows = sum(part.rows for part in table_writer.parts_of(table_writer.open_complete(order), order))
     database = table_writer.open_complete(order)
     deleted = sorted(database.live_files(), key=lambda file: file["start_key"])[-5]
     (tmp_path / FILES / deleted["name"][1:]).unlink()
-    *_, last = table_writer.parts_of(database, order)
-    assert (last.ends_table, last.ends_range) == (True, False)
-    assert last.last_key < deleted["start_key"]
+    parts = list(table_writer.parts_of(database, order))
+    assert parts[-1].ends_table
+    if parts[-1].ends_range:  # RocksDB happened to have the file open already
+        assert sum(part.rows for part in parts) == all_rows
+    else:
+        assert parts[-1].last_key < deleted["start_key"]
 
 
 @pytest.mark.exhaustive
