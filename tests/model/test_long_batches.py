@@ -52,7 +52,7 @@ async def test_a_cut_batch_is_not_repeated_whole_after_the_limits_were_raised(mo
     async with client_of(batch_operations_max=2_000) as client:
         operations = [*[Get("n")] * 1_000, Increment("n", ttl=600)]
         with monkeypatch.context() as earlier:
-            earlier.setattr(LongBatch, "_may_fit_raised_limits", lambda *_: False)
+            earlier.setattr(LongBatch, "_may_fit", lambda *_: False)
             await client.batch(operations, request_id=b"id")
         with pytest.raises(RingholdError, match="under other batch limits"):
             await client.batch(operations, request_id=b"id")
@@ -71,6 +71,29 @@ async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypat
         operations = [Delete("kept", if_version=12_345), *[Get("kept")] * 999, Delete("gone")]
         await client.batch(operations, request_id=b"id")
         assert [each is not None for each in await client.get_many(["kept", "gone"])] == [True, False]
-        monkeypatch.setattr(LongBatch, "_may_fit_raised_limits", lambda *_: True)
+        monkeypatch.setattr(LongBatch, "_may_fit", lambda *_: True)
         with pytest.raises(RingholdError, match="under other batch limits"):
             await client.batch(operations, request_id=b"id")
+
+
+@virtual_time
+async def test_the_whole_batch_of_an_earlier_client_is_not_repeated_in_chunks(monkeypatch):
+    """That client sent no marker, and the limits have been lowered since."""
+    async with client_of(batch_operations_max=2_000) as client:
+        operations = [*[Get("n")] * 1_000, Increment("n")]
+        with monkeypatch.context() as earlier:
+            earlier.setattr(LongBatch, "markers", lambda *_: ())
+            await client.batch(operations, request_id=b"id")
+        monkeypatch.setattr(LongBatch, "_may_fit", lambda *_: False)
+        with pytest.raises(RingholdError, match="under other batch limits"):
+            await client.batch(operations, request_id=b"id")
+        assert await client.increment("n") == 2
+
+
+@virtual_time
+async def test_nothing_is_written_if_a_marker_is_refused():
+    async with client_of() as client:
+        with pytest.raises(RingholdError) as refused:
+            await client.batch([Increment("k" * 10_000), *[Increment("n")] * 1_000], request_id=b"id")
+        assert refused.value.reason == "KEY_TOO_LARGE"
+        assert await client.count() == 0

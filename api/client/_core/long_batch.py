@@ -3,8 +3,8 @@
 The cuts and the chunks' ids depend only on the operations and the batch's id. A repeated call therefore sends the same
 commands under the same ids, and each is applied once. Changing either rule breaks that across client releases.
 
-Clients up to 0.4.0 never cut, so a batch that nodes with raised limits accept stays whole. The nodes' limits decide
-only that, and never where the cuts are.
+Clients up to 0.4.0 never cut, so a batch with the caller's id stays whole if the nodes may accept it. Their limits
+decide only that, and never where the cuts are.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,10 +14,12 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Delete, Get, Touch
+from ..operations import Get, Operation
 from .batch import list_items_in
+from .batch_markers import markers_for
 from .retry_groups import OperationResult
-from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn, without_doubt
+from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
+from .routing import Routing
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 
 FRAMING_BYTES_MAX = 20
@@ -28,16 +30,12 @@ NOT_REPEATABLE = (
     "resolve each InDoubt, or repeat the batch with the request_id that you first gave it and no anchors"
 )
 
-LIMITS_CHANGED = (
-    "this request_id was used for another batch, or under other batch limits of the nodes. Nothing was sent, because "
-    "writes could be applied twice: read the records to learn which of them the earlier call applied"
-)
-
-UNREACHABLE_VERSION = 2**62
+CHUNK_MARK = b"c"
+"""Follows a generated id in a chunk, so that the id is recognized if the caller takes it from an InDoubt."""
 
 
 class LongBatch:
-    """Send the `marker`, if any. Then send each of `chunks`, and `record` its outcomes before taking the next.
+    """Send and check the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
 
     `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
     """
@@ -48,38 +46,21 @@ class LongBatch:
         self._reported = reported
         self._encoded = whole.encoded()
         self._spans = list(chunk_spans(self._encoded, NODE_LIMITS))
-        self._stays_whole = len(self._spans) == 1 or self._may_fit_raised_limits(self._encoded)
+        self._stays_whole = len(self._spans) == 1 or self._may_fit()
         self.results: list[OperationResult] = []
+        if len(self._spans) > 1 and self._repeats_one_request():
+            raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
 
-    def marker(self) -> Delete | Touch | None:
-        """A write whose condition fails, but whose stored outcome records whether the caller's batch was cut.
-
-        If the nodes' limits change before the call is repeated, the marker differs and the partition rejects its id.
-        """
-        write = next((each for each in self._whole.operations if not isinstance(each, Get)), None)
-        if write is None or not self._given_id or self._reported is None or len(self._spans) == 1:
-            return None
-        request_id = sha256(b"marker of %b" % self._given_id).digest()[:REQUEST_ID_BYTES]
-        version = UNREACHABLE_VERSION + self._stays_whole
-        if isinstance(write, Delete):  # a full disk accepts only deletes
-            return Delete(write.key, request_id, if_version=version)
-        return Touch(write.key, None, request_id, if_version=version)
-
-    def check_marker(self, result: OperationResult) -> None:
-        if isinstance(result, InDoubt):
-            raise without_doubt(result)
-        if isinstance(result, TRANSIENT_ERRORS):
-            raise result
-        if isinstance(result, RingholdError) and result.reason == Reason.REQUEST_ID_REUSED:
-            raise error_for(Reason.REQUEST_ID_REUSED, LIMITS_CHANGED)
+    def markers(self, routing: Routing) -> Iterator[list[Operation]]:
+        """Batches to send under the caller's id."""
+        if self._given_id and len(self._spans) > 1 and not self._is_within(NODE_LIMITS):
+            yield from markers_for(self._whole.operations, self._given_id, routing, is_whole=self._stays_whole)
 
     def chunks(self) -> Iterator[SplitBatch]:
         whole, encoded = self._whole, self._encoded
         if self._stays_whole:
             yield whole
             return
-        if self._repeats_one_request():  # a node might accept it whole, as the chunks stay below its limits
-            raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
         for number, span in enumerate(self._spans):
             if len(self.results) < len(encoded):
                 yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
@@ -98,15 +79,26 @@ class LongBatch:
             unsent = len(self._whole.operations) - len(self.results)
             self.results += [not_sent(cause)] * unsent
 
-    def _may_fit_raised_limits(self, encoded: Sequence[kv_pb2.Operation]) -> bool:
+    def _may_fit(self) -> bool:
         if self._reported is None:
             return True
-        return self._reported != Limits() and next(chunk_spans(encoded, self._reported)).stop == len(encoded)
+        if self._given_id:
+            return self._is_within(NODE_LIMITS) or self._is_within(self._reported)
+        return next(chunk_spans(self._encoded, self._reported)).stop == len(self._encoded)
+
+    def _is_within(self, limits: Limits) -> bool:
+        """Whether a node may accept it. Anchors or too many protobuf fields can still make it too large."""
+        if len(self._encoded) > limits.batch_operations_max:
+            return False
+        request = kv_pb2.BatchRequest(operations=self._encoded, request_id=self._given_id)
+        return request.ByteSize() <= limits.batch_bytes_max
 
     def _repeats_one_request(self) -> bool:
         """The id and anchor of an InDoubt belong to one chunk. With them, the other chunks would be applied again."""
         if not self._given_id:
             return False
+        if self._stays_whole:
+            return is_drawn(self._given_id) and self._given_id.startswith(CHUNK_MARK, REQUEST_ID_BYTES)
         writes = [each for each in self._whole.operations if not isinstance(each, Get)]
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
 
@@ -134,10 +126,8 @@ def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator
 
 def chunk_id(request_id: bytes, number: int) -> bytes:
     """A hash, because a suffix could exceed the limit of an id, or give another id of the caller."""
-    if number == 0:
-        return request_id
     digest = sha256(b"chunk %d of %b" % (number, request_id)).digest()
-    return digest[:DRAWN_BYTES] + DRAWN_MARK if is_drawn(request_id) else digest[:REQUEST_ID_BYTES]
+    return digest[:DRAWN_BYTES] + DRAWN_MARK + CHUNK_MARK if is_drawn(request_id) else digest[:REQUEST_ID_BYTES]
 
 
 def not_sent(cause: RingholdError) -> RingholdError:

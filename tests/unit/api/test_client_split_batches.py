@@ -156,3 +156,19 @@ def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limit
     assert [
         len(each.operations) for each in LongBatch(whole=whole, given_id=None, reported=reported).chunks()
     ] == lengths
+
+
+@pytest.mark.parametrize("anchor", [None, 5])
+def test_a_batch_with_an_id_stays_whole_just_below_the_size_limit(anchor: int | None) -> None:
+    """An earlier client may have sent it. Without an id, it is cut to leave room for anchors."""
+    operations: list[Operation] = [Set("k", bytes(2**20 - 40), anchor=anchor)] * 3
+    (whole,) = long_batch(operations, b"id").chunks()
+    assert whole.request_id == b"id"
+    assert len(list(long_batch(operations).chunks())) == 2
+
+
+def test_the_generated_id_of_a_chunk_is_refused_for_a_batch_that_would_stay_whole() -> None:
+    operations: list[Operation] = [Set("k", bytes(2**20 - 40), anchor=5)] * 3
+    for chunk in long_batch(operations).chunks():
+        with pytest.raises(ValueError, match="needs several requests"):
+            long_batch(operations, chunk.request_id)
