@@ -97,3 +97,20 @@ async def test_nothing_is_written_if_a_marker_is_refused():
             await client.batch([Increment("k" * 10_000), *[Increment("n")] * 1_000], request_id=b"id")
         assert refused.value.reason == "KEY_TOO_LARGE"
         assert await client.count() == 0
+
+
+@virtual_time
+async def test_an_invalid_key_fails_only_its_operation_in_a_batch_that_stays_whole():
+    async with client_of(batch_operations_max=2_000) as client:
+        operations = [Increment("k" * 10_000), *[Get("n")] * 999, Increment("n")]
+        for _ in range(2):
+            refused, *_, number = await client.batch(operations, request_id=b"id")
+            assert (refused.reason, number) == ("KEY_TOO_LARGE", 1)
+
+
+@virtual_time
+async def test_markers_that_exceed_a_request_get_no_markers_of_their_own():
+    async with client_of() as client:
+        with pytest.raises(RingholdError) as refused:
+            await client.batch([Increment(bytes(1_600_000))] * 2, request_id=b"id")
+        assert refused.value.reason == "BATCH_TOO_LARGE"

@@ -143,14 +143,13 @@ class AsyncSender:
         if whole.surely_fits:
             results = whole.results(await self.connections.run_all(whole.calls, self.outcome_of))
         else:
-            from .._core.batch_markers import check_markers
             from .._core.long_batch import LongBatch
 
             if not self.core.routing.cluster_id:  # the topology has the limits
                 await self.bulk_read(TopologyRequest(), timeout)
             batch = LongBatch(whole=whole, given_id=request_id, reported=self.core.routing.batch_limits)
             for markers in batch.markers(self.core.routing):
-                check_markers(await self.batch(markers, request_id, timeout))
+                batch.check(markers, await self.connections.run_all(markers.calls, self.outcome_of))
             for chunk in batch.chunks():
                 batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
             results = batch.results

@@ -19,6 +19,8 @@ from .routing import Routing
 MARKERS_PER_REQUEST = 256
 UNREACHABLE_VERSION = 2**62
 
+KEY_REFUSALS = frozenset({Reason.KEY_EMPTY, Reason.KEY_TOO_LARGE, Reason.PERMISSION_DENIED})
+
 LIMITS_CHANGED = (
     "this request_id was used for another batch, or under other batch limits of the nodes. Nothing was sent, because "
     "writes could be applied twice: read the records to learn which of them the earlier call applied"
@@ -49,12 +51,15 @@ def marker_for(write: Operation, request_id: bytes | None, version: int) -> Oper
     return Touch(write.key, None, request_id, if_version=version)
 
 
-def check_markers(results: Sequence[OperationResult]) -> None:
-    """Raises RingholdError unless the partitions have stored every outcome."""
+def check_markers(results: Sequence[OperationResult], *, is_whole: bool) -> None:
+    """Raises RingholdError unless the operations can be sent safely."""
     for result in results:
         if not isinstance(result, RingholdError) or isinstance(result, KeyNotFound):
             continue
+        if is_whole and result.reason in KEY_REFUSALS:  # with this key, no earlier call got as far as its chunks
+            continue
         if result.reason == Reason.REQUEST_ID_REUSED:
             raise error_for(Reason.REQUEST_ID_REUSED, LIMITS_CHANGED)
-        if result.reason not in LOGGED_REFUSALS:
+        # Resolving a whole batch may have aborted the first command of a partition, but not its later ones.
+        if result.reason not in LOGGED_REFUSALS or result.reason == Reason.REQUEST_ABORTED:
             raise without_doubt(result)

@@ -14,9 +14,9 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Get, Operation
+from ..operations import Get
 from .batch import list_items_in
-from .batch_markers import markers_for
+from .batch_markers import check_markers, markers_for
 from .retry_groups import OperationResult
 from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
 from .routing import Routing
@@ -35,7 +35,7 @@ CHUNK_MARK = b"c"
 
 
 class LongBatch:
-    """Send and check the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
+    """Send and `check` the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
 
     `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
     """
@@ -51,10 +51,13 @@ class LongBatch:
         if len(self._spans) > 1 and self._repeats_one_request():
             raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
 
-    def markers(self, routing: Routing) -> Iterator[list[Operation]]:
-        """Batches to send under the caller's id."""
+    def markers(self, routing: Routing) -> Iterator[SplitBatch]:
         if self._given_id and len(self._spans) > 1 and not self._is_within(NODE_LIMITS):
-            yield from markers_for(self._whole.operations, self._given_id, routing, is_whole=self._stays_whole)
+            for markers in markers_for(self._whole.operations, self._given_id, routing, is_whole=self._stays_whole):
+                yield self._whole.with_operations(markers, self._given_id)
+
+    def check(self, markers: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
+        check_markers(markers.results(outcomes), is_whole=self._stays_whole)
 
     def chunks(self) -> Iterator[SplitBatch]:
         whole, encoded = self._whole, self._encoded
@@ -84,6 +87,8 @@ class LongBatch:
             return True
         if self._given_id:
             return self._is_within(NODE_LIMITS) or self._is_within(self._reported)
+        if self._reported == Limits():  # `_spans` has the answer
+            return False
         return next(chunk_spans(self._encoded, self._reported)).stop == len(self._encoded)
 
     def _is_within(self, limits: Limits) -> bool:

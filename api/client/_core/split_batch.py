@@ -74,12 +74,17 @@ class SplitBatch:
 
     def chunk(self, span: slice, request_id: bytes, encoded: Sequence[kv_pb2.Operation]) -> "SplitBatch":
         """A batch of some of the operations, divided among the present leaders."""
+        return self.with_operations(self.operations[span], request_id, encoded[span])
+
+    def with_operations(
+        self, operations: Sequence[Operation], request_id: bytes, encoded: Sequence[kv_pb2.Operation] = ()
+    ) -> "SplitBatch":
         return SplitBatch(
             context=self._context,
             timeout_s=self._timeout_s,
-            operations=self.operations[span],
+            operations=operations,
             request_id=request_id,
-            encoded=encoded[span],
+            encoded=encoded,
         )
 
     def _split(self, encoded: Sequence[kv_pb2.Operation]) -> None:

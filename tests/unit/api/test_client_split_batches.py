@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from support.client_core import ENDPOINTS, PARTITIONS, batch_results, core_with_topology, error, keys_of, new_core
 
+from ringhold.api.client._core.batch_markers import check_markers
 from ringhold.api.client._core.calls import Finish, ResponseReceived, SendRequest
 from ringhold.api.client._core.long_batch import LongBatch
 from ringhold.api.client._core.retry_groups import OperationResult
@@ -172,3 +173,15 @@ def test_the_generated_id_of_a_chunk_is_refused_for_a_batch_that_would_stay_whol
     for chunk in long_batch(operations).chunks():
         with pytest.raises(ValueError, match="needs several requests"):
             long_batch(operations, chunk.request_id)
+
+
+def test_the_model_test_and_the_simulator_can_shrink_the_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Their nodes report the default limits."""
+    monkeypatch.setattr("ringhold.api.client._core.long_batch.NODE_LIMITS", Limits(batch_operations_max=3))
+    assert len(list(long_batch(sets(KEYS[:4])).chunks())) == 2
+
+
+def test_a_batch_is_not_cut_under_an_id_that_was_aborted() -> None:
+    with pytest.raises(RingholdError) as refused:
+        check_markers([error("CONDITION_NOT_MET"), error("REQUEST_ABORTED")], is_whole=False)
+    assert refused.value.reason == "REQUEST_ABORTED"
