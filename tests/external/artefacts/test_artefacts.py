@@ -26,7 +26,11 @@ LIGHT_WHEEL = DIST / f"ringhold_client-{VERSION}-py3-none-any.whl"
 SDIST = DIST / f"ringhold-{VERSION}.tar.gz"
 IMAGE = DIST / f"ringhold-image-{VERSION}.tar"
 GIT_URL = f"git+{ROOT.as_uri()}"
-LIGHT_PACKAGES_MAX = 12
+LIGHT_PACKAGES = {
+    *("ringhold-client", "msgspec", "regex", "typing-extensions", "tzdata", "xxhash"),
+    *("grpcio", "grpcio-status", "googleapis-common-protos", "protobuf"),
+    *("cryptography", "cffi", "pycparser"),
+}
 
 HERE = Path(__file__).parent
 PROGRAMS = ROOT / "tests" / "cluster" / "programs"
@@ -180,7 +184,7 @@ def light(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     environment = Environment(tmp_path_factory.mktemp(request.param), python)
     environment.install(LIGHT_WHEEL, *(f"{name}=={version}" for name, version in lowest if request.param == "lowest"))
     print(installed := environment.versions())
-    assert len(installed) <= LIGHT_PACKAGES_MAX
+    assert {name.replace("_", "-") for name in installed} <= LIGHT_PACKAGES
     environment.install("gevent", "pydantic", "pytest")
     return environment
 
