@@ -276,6 +276,11 @@ test_versions = $(call reinstall,$(1)) && \
 test-lowest: .venv/lowest/ready ## Unit and property tests with the oldest dependencies that setup.cfg allows.
 	$(call test_versions,lowest)
 
+# The oldest dependencies have no wheels for the newest Python, so they get the one that generates the stubs.
+OLD_PYTHON ?= $(shell $(INTERPRETER) -c 'from scripts.proto import suitable_interpreter as find; print(find() or "")')
+.venv/lowest/ready: ENVIRONMENT_PYTHON = $(or $(OLD_PYTHON),$(error The oldest dependencies need Python 3.11 or 3.12 \
+	on the PATH. Or name one: make OLD_PYTHON=...))
+
 .PHONY: test-newest
 test-newest: .venv/newest/ready ## Unit and property tests with the newest dependencies that there are.
 	$(call test_versions,newest)
