@@ -82,7 +82,7 @@ def test_writes_do_not_make_a_new_cluster_the_owner_of_backups_without_an_id(run
             assert (refused.code, "--new-cluster" in refused.err) == (1, True), refused.err
 
 
-def test_a_chain_of_the_last_release_goes_on(shared_one, run, tmp_path):
+def test_a_chain_of_version_0_2_goes_on(shared_one, run, tmp_path):
     """That release reads the new increment, and its backups are pruned as the cluster's own."""
     old = by_release("create", tmp_path, "--endpoints", shared_one.grpc)
     new = output(run("create"))

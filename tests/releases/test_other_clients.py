@@ -142,7 +142,7 @@ def test_a_later_right_is_hidden_from_no_client(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_the_last_release_restores_the_copy_from_before_an_upgrade(tmp_path):
+def test_version_0_2_restores_the_copy_from_before_an_upgrade(tmp_path):
     """This version has made it, with upgraded nodes that are still at feature level 2."""
     place = str(tmp_path / "backups")
     with node_of(FORMAT_3, tmp_path / "upgraded") as node:

@@ -1,0 +1,90 @@
+"""Backups and restore points cross the upgrade from 0.4.0 in both directions (P14)."""
+
+import pytest
+from support.backups import assert_same_records, fill, index_contents
+from support.nodes import node_processes, run_ringhold, running_nodes
+from support.releases import FORMAT_5
+from support.standby_pair import KEY, moment
+
+from ringhold import Client
+from ringhold.api import backup
+from ringhold.api.backup.continuous.following import Archiver
+from ringhold.api.backup.continuous.series import newest_points
+
+pytestmark = pytest.mark.long
+
+CONNECT = """
+import sys
+from ringhold import Client
+from ringhold.api import backup
+from ringhold.api.backup.continuous.following import Archiver
+
+client = Client(sys.argv[1], timeout=60)
+destination = backup.BackupDestination(sys.argv[2], backup.BackupKey(bytes(32)))
+"""
+ARCHIVE = """
+events = backup.BackupEvents()
+archiver = Archiver(client=client, destination=destination, options=backup.FollowOptions(), events=events)
+archiver.store_point()
+client.delete("user/000001")
+assert backup.create_backup(client, destination, backup.BackupOptions(incremental=True)).parent
+client.set("user/only in a point", '{"age": 70}')
+archiver.store_point()
+"""
+RESTORE = "assert backup.run_restore(client, backup.plan_restore(client, destination)).is_complete"
+
+
+def old_node(folder):
+    (node,) = node_processes(folder, 1, ["--partitions", "2"])
+    node.release = FORMAT_5
+    return node
+
+
+def run_old(program, node, destination):
+    ended = FORMAT_5.python("-P", "-c", CONNECT + program, node.grpc, str(destination))
+    assert ended.returncode == 0, ended.stderr
+
+
+def contents_of(client):
+    return list(client.scan()), index_contents(client)
+
+
+def assert_has(client, contents, *, with_versions):
+    records, entries = contents
+    assert_same_records(records, client, with_versions=with_versions)
+    assert index_contents(client) == entries
+
+
+def test_its_chain_and_its_points_are_continued_and_restored(tmp_path):
+    """A new cluster of 0.4.0 restores the increment that this version adds before `cluster upgrade`."""
+    destination = backup.BackupDestination(tmp_path / "backups", KEY)
+    with running_nodes([old_node(tmp_path / "upgraded")]) as (node,), Client(node.grpc, timeout=60) as client:
+        fill(client, 12)
+        run_old(ARCHIVE, node, destination)
+        old_point, at_old_point = next(iter(newest_points(destination))), contents_of(client)
+
+        assert node.terminate() == 0
+        node.release = None
+        node.start()
+        node.wait_until_ready()
+        client.set("user/at level 4", '{"age": 71}')
+        backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
+        at_level_4 = contents_of(client)
+
+        assert run_ringhold("cluster", "upgrade", "--endpoints", node.grpc).returncode == 0
+        client.set("user/at level 5", '{"age": 72}')
+        archiver = Archiver(
+            client=client, destination=destination, options=backup.FollowOptions(), events=backup.BackupEvents()
+        )
+        new_point, at_new_point = archiver.store_point(), contents_of(client)
+        # The backups form one chain, and the archiver has needed no further one.
+        assert len(backup.verify_backup(destination)) == len(backup.list_backups(destination)) == 3
+
+        for point, contents in ((old_point, at_old_point), (new_point, at_new_point)):
+            options = backup.RestoreOptions(at=moment(point), overwrite=True)
+            assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
+            assert_has(client, contents, with_versions=False)
+
+    with running_nodes([old_node(tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
+        run_old(RESTORE, node, destination)
+        assert_has(client, at_level_4, with_versions=True)
