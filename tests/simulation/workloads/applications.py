@@ -142,7 +142,7 @@ class ApplicationClient(WorkloadClient):
             when = [Compare(one.key, version=one.version), Compare(other.key, value=other.value)]
             then = [Set(one.key, str(int(one.value) - amount)), Set(other.key, str(int(other.value) + amount))]
             done = await self._transact(when, then)
-        self._trace.count("transfer" if done and done.succeeded else "transfer refused")
+        self._trace.count("transfer" if done is not None and done.succeeded else "transfer refused")
 
     async def count(self) -> None:
         """A result is new, above all earlier ones, and no more than the increments that may have been applied."""
