@@ -110,3 +110,5 @@ EMPTY_BUILDS_LEVEL = 5
 """An index build counts the records that get no entry."""
 CLOCK_READINGS_LEVEL = 5
 """An idle group with TTLs passes its log time on in heartbeats and votes, and does not log it."""
+CHECKED_BATCH_IDS_LEVEL = 5
+"""Every gateway rejects all of a batch's writes to a partition if the batch's id is already in use there."""

@@ -10,7 +10,7 @@ import msgspec
 
 from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
-from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
+from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
@@ -116,6 +116,8 @@ class BatchInProgress:
         self._deadline = deadline
         self._results: list[kv_pb2.OperationResult] = []
         self._is_large = False
+        self._callers_id = b""
+        """The batch's id, unless it was generated and so cannot have been used for other operations."""
         self._commands: list[BatchCommand] = []
         self._open: dict[tuple[int, bytes], BatchCommand] = {}
         self._reads: dict[tuple[int, bool], KeysAt] = {}
@@ -136,6 +138,8 @@ class BatchInProgress:
         if self._is_large:
             self._filling = Slice()
             await next_slice()
+        if request.request_id and not is_drawn(request.request_id):
+            self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
         unanchored: dict[int, list[BatchCommand]] = {}
@@ -148,7 +152,7 @@ class BatchInProgress:
         independent: list[BatchCommand] = []
         ordered: list[list[BatchCommand]] = []
         for commands in by_partition.values():
-            if len(commands) > 1 and share_keys(commands):
+            if len(commands) > 1 and self._need_order(commands):
                 ordered.append(commands)
             else:
                 independent += commands
@@ -329,16 +333,26 @@ class BatchInProgress:
                 command.anchor = anchor
         answered = {each.positions[0] for each in unanchored if each.anchor == ANCHOR_WANTED}
         commands = [each for each in commands if each.positions[0] not in answered]
-        if share_keys(commands):
+        if self._need_order(commands):
             await self._run_in_order(commands)
         else:
             await self._run_independent(commands)
 
+    def _checked_id(self, commands: Sequence[BatchCommand]) -> bytes:
+        """The caller's id, if it has several commands in this partition. Only the first would notice its reuse."""
+        if self._callers_id and any(each.mutations_counted > MUTATIONS_PER_COMMAND_MAX for each in commands):
+            return self._callers_id
+        return b""
+
+    def _need_order(self, commands: Sequence[BatchCommand]) -> bool:
+        return bool(self._checked_id(commands)) or share_keys(commands)
+
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
-        """Run the commands of one partition, some of which change the same keys."""
+        """Run the commands of one partition in their order."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
         proposed = [each.command() for each in commands]
-        outcomes = await run_in_order(self._router, self._submitter.submit, group, proposed, self._deadline)
+        checked_id = self._checked_id(commands)
+        outcomes = await run_in_order(self._router, self._submitter.submit, group, proposed, self._deadline, checked_id)
         for command, outcome in zip(commands, outcomes, strict=True):
             self._fill(command, outcome, topology)
 

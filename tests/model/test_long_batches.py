@@ -48,21 +48,36 @@ async def test_a_batch_is_cut_by_its_size():
 
 @virtual_time
 async def test_a_cut_batch_is_not_repeated_whole_after_the_limits_were_raised(monkeypatch):
-    """Its second chunk had another id, so that write would be applied again."""
+    """Its chunks had other ids, so their writes would be applied again. They fill two commands."""
     async with client_of(batch_operations_max=2_000) as client:
-        operations = [*[Get("n")] * 1_000, Increment("n", ttl=600)]
+        operations = [*[Get("n")] * 1_000, *[Increment("n", ttl=600)] * 97]
         with monkeypatch.context() as earlier:
             earlier.setattr(LongBatch, "_may_fit", lambda *_: False)
             await client.batch(operations, request_id=b"id")
-        with pytest.raises(RingholdError, match="under other batch limits"):
-            await client.batch(operations, request_id=b"id")
-        assert (await client.batch(operations, request_id=b"another"))[-1] == 2
+        results = await client.batch(operations, request_id=b"id")
+        assert {each.reason for each in results[1_000:]} == {"REQUEST_ID_REUSED"}
+        assert (await client.batch(operations, request_id=b"another"))[-1] == 2 * 97
         assert (await client.get("n")).ttl_s
 
 
 @virtual_time
+async def test_a_changed_list_under_the_same_id_repeats_no_write():
+    """The keys differ, so that only the id orders the commands of their partition."""
+    async with client_of() as client:
+        writes = [Increment(f"{{n}}{number}") for number in range(98)]
+        reads = [Get("n")] * 1_000
+        await client.batch([*writes, *reads], request_id=b"id")
+        for before in ([], [Increment("{n}own", request_id=b"own")]):
+            results = await client.batch([*before, *writes], request_id=b"id")
+            assert {each.reason for each in results[-98:]} == {"REQUEST_ID_REUSED"}
+        with pytest.raises(RingholdError, match="used for another batch"):
+            await client.batch([writes[0], *reads, *writes[1:]], request_id=b"id")
+        assert await client.increment("{n}97") == 2
+
+
+@virtual_time
 async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypatch):
-    """Its marker needs no space, deletes nothing, and still notices other limits."""
+    """Its marker needs no space, deletes nothing, and still uses up the id."""
     async with client_of() as client:
         await client.batch([Set("kept", "1"), Set("gone", "1")])
         monkeypatch.setattr(Support, "is_disk_full", property(lambda _: True, lambda *_: None), raising=False)
@@ -71,19 +86,16 @@ async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypat
         operations = [Delete("kept", if_version=12_345), *[Get("kept")] * 999, Delete("gone")]
         await client.batch(operations, request_id=b"id")
         assert [each is not None for each in await client.get_many(["kept", "gone"])] == [True, False]
-        monkeypatch.setattr(LongBatch, "_may_fit", lambda *_: True)
-        with pytest.raises(RingholdError, match="under other batch limits"):
-            await client.batch(operations, request_id=b"id")
+        (refused,) = await client.batch(operations[-1:], request_id=b"id")
+        assert refused.reason == "REQUEST_ID_REUSED"
 
 
 @virtual_time
-async def test_the_whole_batch_of_an_earlier_client_is_not_repeated_in_chunks(monkeypatch):
-    """That client sent no marker, and the limits have been lowered since."""
+async def test_a_whole_batch_is_not_repeated_in_chunks(monkeypatch):
+    """The limits have been lowered since."""
     async with client_of(batch_operations_max=2_000) as client:
         operations = [*[Get("n")] * 1_000, Increment("n")]
-        with monkeypatch.context() as earlier:
-            earlier.setattr(LongBatch, "markers", lambda *_: ())
-            await client.batch(operations, request_id=b"id")
+        await client.batch(operations, request_id=b"id")
         monkeypatch.setattr(LongBatch, "_may_fit", lambda *_: False)
         with pytest.raises(RingholdError, match="under other batch limits"):
             await client.batch(operations, request_id=b"id")
@@ -112,5 +124,5 @@ async def test_an_invalid_key_fails_only_its_operation_in_a_batch_that_stays_who
 async def test_markers_that_exceed_a_request_get_no_markers_of_their_own():
     async with client_of() as client:
         with pytest.raises(RingholdError) as refused:
-            await client.batch([Increment(bytes(1_600_000))] * 2, request_id=b"id")
+            await client.batch([Increment(bytes(3_200_000)), Get("n")], request_id=b"id")
         assert refused.value.reason == "BATCH_TOO_LARGE"

@@ -6,6 +6,10 @@ Nodes and clients must agree on this: a client that got no answer to a batch use
 REQUEST_ID_BYTES = 16
 """The size of the random ids that clients and gateways create."""
 
+DRAWN_MARK = b"\xffRh\x01"
+"""Ends the ids that clients draw. No first attempt is noted for them, so a repetition needs the anchor."""
+DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
+
 ANCHOR_WANTED = 2**62
 """In place of an anchor, it asks for that of the request id's first attempt. No leader would apply such a request."""
 
@@ -30,3 +34,8 @@ def command_id(request_id: bytes, mutation: int) -> bytes:
     """
     number = mutation // MUTATIONS_PER_COMMAND_MAX
     return request_id + b"/%d" % number if number else request_id
+
+
+def is_drawn(request_id: bytes) -> bool:
+    """Whether a Python client has generated the id. It may have a suffix."""
+    return request_id[DRAWN_BYTES:REQUEST_ID_BYTES] == DRAWN_MARK

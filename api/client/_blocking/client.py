@@ -690,7 +690,8 @@ class Client:
 
         A list that is too long for one request is sent in chunks of up to 1,000 operations and 3 MiB, and `timeout`
         applies to each. If a temporary error outlasts that, the later chunks are not sent, and their operations return
-        errors that are safe to retry.
+        errors that are safe to retry. To retry the whole call, repeat the same list under your own `request_id` within
+        five minutes.
         """
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):

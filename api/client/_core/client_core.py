@@ -25,6 +25,7 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.host.system import asks_for_traces
+from ..._internal.wire.commands import is_drawn
 from ..._internal.wire.hash_tags import home_key_of
 from ..._internal.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
 from ...errors import InvalidRequest, Reason
@@ -50,7 +51,7 @@ from .cluster_operations import ClusterOperation
 from .config import ClientConfig
 from .outside_calls import note_bulk_request, note_query, noted
 from .pages import Pages
-from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
+from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, warn_of_missing_anchor
 from .routing import Routing
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of

@@ -10,7 +10,8 @@ decide only that, and never where the cuts are.
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
-from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ....ring.feature_levels import CHECKED_BATCH_IDS_LEVEL
+from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
@@ -18,7 +19,6 @@ from ..operations import Get
 from .batch import list_items_in
 from .batch_markers import check_markers, markers_for
 from .retry_groups import OperationResult
-from .retry_state import DRAWN_BYTES, DRAWN_MARK, is_drawn
 from .routing import Routing
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 
@@ -52,12 +52,12 @@ class LongBatch:
             raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
 
     def markers(self, routing: Routing) -> Iterator[SplitBatch]:
-        if self._given_id and len(self._spans) > 1 and not self._is_within(NODE_LIMITS):
-            for markers in markers_for(self._whole.operations, self._given_id, routing, is_whole=self._stays_whole):
+        if self._given_id and not self._stays_whole:
+            for markers in markers_for(self._whole.operations, routing):
                 yield self._whole.with_operations(markers, self._given_id)
 
     def check(self, markers: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
-        check_markers(markers.results(outcomes), is_whole=self._stays_whole)
+        check_markers(markers.results(outcomes))
 
     def chunks(self) -> Iterator[SplitBatch]:
         whole, encoded = self._whole, self._encoded
@@ -106,6 +106,13 @@ class LongBatch:
             return is_drawn(self._given_id) and self._given_id.startswith(CHUNK_MARK, REQUEST_ID_BYTES)
         writes = [each for each in self._whole.operations if not isinstance(each, Get)]
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
+
+
+def limits_to_cut_by(routing: Routing, given_id: bytes | None) -> Limits | None:
+    """None if the batch must stay whole, because a gateway might apply a repeat in spite of the markers."""
+    if given_id and routing.feature_level < CHECKED_BATCH_IDS_LEVEL:
+        return None
+    return routing.batch_limits
 
 
 def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator[slice]:

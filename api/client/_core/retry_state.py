@@ -8,7 +8,7 @@ from random import Random
 from typing import Protocol
 
 from ....ring.feature_levels import ANCHOR_WANTED_LEVEL
-from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
@@ -27,10 +27,6 @@ UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.
 
 ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
-
-DRAWN_MARK = b"\xffRh\x01"
-"""Ends the ids that clients draw. No first attempt is noted for them, so a repetition needs the anchor."""
-DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 
 LOGGED_REFUSALS = frozenset(
     {
@@ -183,11 +179,6 @@ class ChangeRetryState:
 
 def draw_request_id(rng: Random) -> bytes:
     return rng.randbytes(REQUEST_ID_BYTES)[:DRAWN_BYTES] + DRAWN_MARK
-
-
-def is_drawn(request_id: bytes) -> bool:
-    """Also with the suffix of a batch's later command."""
-    return request_id[DRAWN_BYTES:REQUEST_ID_BYTES] == DRAWN_MARK
 
 
 def warn_of_missing_anchor(when: str) -> None:

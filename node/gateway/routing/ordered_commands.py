@@ -1,4 +1,4 @@
-"""Runs commands of one group in their order, because some of them change the same key.
+"""Runs commands of one group in their order, because they share a key or a request id of the caller.
 
 If each command waited for the outcome of the one before, each would cost a write cycle. Instead, one request proposes
 many commands. The leader appends them in their order and stops at the first one that it refuses. A new leader can only
@@ -42,18 +42,23 @@ Submit: TypeAlias = Callable[[int, Command, float], Awaitable[Applied]]
 
 
 async def run_in_order(
-    router: Router, submit: Submit, group: int, commands: Sequence[Command], deadline: float
+    router: Router, submit: Submit, group: int, commands: Sequence[Command], deadline: float, checked_id: bytes
 ) -> list[Applied | RingholdError]:
     """Run commands in their order. Returns for each what `submit` would return or raise.
 
-    A command that fails prevents the next ones, unless it is invalid.
+    A command that fails prevents the next ones, unless it is invalid. The commands behind the one with `checked_id`
+    wait for its outcome. If another request has used that id, they get the same outcome without running.
     """
+    checked_end = next((end for end, each in enumerate(commands, 1) if each.request_id == checked_id), 0)
     outcomes: list[Applied | RingholdError] = []
     unsettled: set[int] = set()  # the positions of commands that an attempt outside of the router may have applied
     while len(outcomes) < len(commands):
         start = len(outcomes)
         if start and isinstance(previous := outcomes[-1], Applied):  # it has found the leader, and its log time
-            some = commands[start : start + ORDERED_COMMANDS_MAX]
+            if start == checked_end and previous.outcome[0] == Verdict.REUSED:
+                return outcomes + [previous] * (len(commands) - start)
+            end = checked_end if start < checked_end else len(commands)
+            some = commands[start : min(end, start + ORDERED_COMMANDS_MAX)]
             for command in some:
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
             timeout_s = router.retry_policy.timeout_s(deadline, size_bytes=sum(len(each.operations) for each in some))

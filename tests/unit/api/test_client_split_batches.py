@@ -183,5 +183,5 @@ def test_the_model_test_and_the_simulator_can_shrink_the_chunks(monkeypatch: pyt
 
 def test_a_batch_is_not_cut_under_an_id_that_was_aborted() -> None:
     with pytest.raises(RingholdError) as refused:
-        check_markers([error("CONDITION_NOT_MET"), error("REQUEST_ABORTED")], is_whole=False)
+        check_markers([error("CONDITION_NOT_MET"), error("REQUEST_ABORTED")])
     assert refused.value.reason == "REQUEST_ABORTED"
