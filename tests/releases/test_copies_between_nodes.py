@@ -1,6 +1,7 @@
 """Real nodes copy replicas from and to release 0.3.0 (P14), and over a connection that breaks (P22)."""
 
 import asyncio
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import count
@@ -127,4 +128,23 @@ def test_a_release_without_table_files_gets_and_sends_rows(tmp_path, releases):
         with writing(source, large_records=34) as records:
             stack.enter_context(running_nodes([target]))
             wait_for_copy(target)
+        check_copy(source, target, records)
+
+
+@pytest.mark.exhaustive
+def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
+    """Tables are also sent below feature level 5, so release 0.4.0 must read them."""
+    source, target = source_and_target(tmp_path)
+    for node in (source, target):
+        node.arguments += ["--engine", "rocksdb", "--log-format", "json"]
+    found_with(FORMAT_5, source)
+    with running_nodes([source]), ExitStack() as stack:
+        with writing(source, large_records=34) as records:
+            stack.enter_context(running_nodes([target]))
+            wait_for_copy(target)
+        assert target.terminate() == 0
+        assert re.search(r'"tables": ?[1-9]', target.output), target.output
+        target.release = FORMAT_5
+        target.start()
+        target.wait_until_ready()
         check_copy(source, target, records)
