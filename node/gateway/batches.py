@@ -338,21 +338,26 @@ class BatchInProgress:
         else:
             await self._run_independent(commands)
 
-    def _checked_id(self, commands: Sequence[BatchCommand]) -> bytes:
-        """The caller's id, if it has several commands in this partition. Only the first would notice its reuse."""
-        if self._callers_id and any(each.mutations_counted > MUTATIONS_PER_COMMAND_MAX for each in commands):
-            return self._callers_id
-        return b""
+    def _linked(self, commands: Sequence[BatchCommand]) -> list[int]:
+        """The positions of the commands under the caller's id, if several. Only the first would notice its reuse."""
+        if not self._callers_id:
+            return []
+        positions = [
+            position
+            for position, each in enumerate(commands)
+            if each.request_id == command_id(self._callers_id, each.mutations_counted - 1)
+        ]
+        return positions if len(positions) > 1 else []
 
     def _need_order(self, commands: Sequence[BatchCommand]) -> bool:
-        return bool(self._checked_id(commands)) or share_keys(commands)
+        return bool(self._linked(commands)) or share_keys(commands)
 
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition in their order."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
         proposed = [each.command() for each in commands]
-        checked_id = self._checked_id(commands)
-        outcomes = await run_in_order(self._router, self._submitter.submit, group, proposed, self._deadline, checked_id)
+        linked = self._linked(commands)
+        outcomes = await run_in_order(self._router, self._submitter.submit, group, proposed, self._deadline, linked)
         for command, outcome in zip(commands, outcomes, strict=True):
             self._fill(command, outcome, topology)
 

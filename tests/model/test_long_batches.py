@@ -76,6 +76,16 @@ async def test_a_changed_list_under_the_same_id_repeats_no_write():
 
 
 @virtual_time
+async def test_a_write_with_its_own_id_keeps_its_outcome_if_the_id_of_the_batch_is_reused():
+    async with client_of() as client:
+        own = Increment("{n}own", request_id=b"id/own")
+        assert await client.batch([Increment("{n}"), own], request_id=b"id") == [1, 1]
+        results = await client.batch([Increment("{n}"), own, *[Increment("{n}")] * 96], request_id=b"id")
+        assert results.pop(1) == 1
+        assert {each.reason for each in results} == {"REQUEST_ID_REUSED"}
+
+
+@virtual_time
 async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypatch):
     """Its marker needs no space, deletes nothing, and still uses up the id."""
     async with client_of() as client:

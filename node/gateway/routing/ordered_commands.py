@@ -42,21 +42,24 @@ Submit: TypeAlias = Callable[[int, Command, float], Awaitable[Applied]]
 
 
 async def run_in_order(
-    router: Router, submit: Submit, group: int, commands: Sequence[Command], deadline: float, checked_id: bytes
+    router: Router, submit: Submit, group: int, commands: Sequence[Command], deadline: float, linked: Sequence[int]
 ) -> list[Applied | RingholdError]:
     """Run commands in their order. Returns for each what `submit` would return or raise.
 
-    A command that fails prevents the next ones, unless it is invalid. The commands behind the one with `checked_id`
-    wait for its outcome. If another request has used that id, they get the same outcome without running.
+    A command that fails prevents the next ones, unless it is invalid. `linked` are the positions of commands whose ids
+    derive from one id. If another request has used that of the first, the others get its outcome without running.
     """
-    checked_end = next((end for end, each in enumerate(commands, 1) if each.request_id == checked_id), 0)
+    checked_end = linked[0] + 1 if linked else 0
     outcomes: list[Applied | RingholdError] = []
     unsettled: set[int] = set()  # the positions of commands that an attempt outside of the router may have applied
     while len(outcomes) < len(commands):
         start = len(outcomes)
         if start and isinstance(previous := outcomes[-1], Applied):  # it has found the leader, and its log time
             if start == checked_end and previous.outcome[0] == Verdict.REUSED:
-                return outcomes + [previous] * (len(commands) - start)
+                rest = range(start, len(commands))
+                unlinked = [commands[position] for position in rest if position not in linked]
+                own = iter(await run_in_order(router, submit, group, unlinked, deadline, ()))
+                return outcomes + [previous if position in linked else next(own) for position in rest]
             end = checked_end if start < checked_end else len(commands)
             some = commands[start : min(end, start + ORDERED_COMMANDS_MAX)]
             for command in some:

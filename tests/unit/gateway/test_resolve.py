@@ -7,7 +7,7 @@ import pytest
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.outcomes import check_answered
@@ -225,14 +225,15 @@ async def test_in_doubt_errors_of_a_batch_have_their_own_key_and_command() -> No
         operations = [kv_pb2.Operation(set=kv_pb2.SetRequest(key=key, anchor=1)) for key in keys]
         operations[0].set.indexes.add(name="")
         cluster.request_faults = lambda *_: REPLY_LOST
-        request = kv_pb2.BatchRequest(operations=operations, request_id=ID)
+        generated = bytes(DRAWN_BYTES) + DRAWN_MARK  # under a caller's id, the second command would not be sent
+        request = kv_pb2.BatchRequest(operations=operations, request_id=generated)
         response = await cluster.nodes["a"].gateway.batch(request, cluster.clock.now() + 2)
         refused, *errors = (result.error for result in response.results)
         assert refused.reason == "INDEX_NAME_INVALID"
         named = [(error.metadata["key"], error.metadata["request_id"]) for error in errors]
-        ids = [ID.hex()] * (MUTATIONS_PER_COMMAND_MAX - 1) + [(ID + b"/1").hex()]
+        ids = [generated.hex()] * (MUTATIONS_PER_COMMAND_MAX - 1) + [(generated + b"/1").hex()]
         assert named == list(zip((key.hex() for key in keys[1:]), ids, strict=True))
         cluster.request_faults = lambda *_: None
-        answer = await resolve(cluster, keys[1], 1)
+        answer = await resolve(cluster, keys[1], 1, generated)
         assert (answer.outcome, len(answer.results)) == (kv_pb2.REQUEST_OUTCOME_APPLIED, MUTATIONS_PER_COMMAND_MAX - 1)
-        assert len((await resolve(cluster, keys[1], 1, ID + b"/1")).results) == 1
+        assert len((await resolve(cluster, keys[1], 1, generated + b"/1")).results) == 1

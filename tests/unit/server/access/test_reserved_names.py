@@ -9,7 +9,7 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader.local_query import LocalQueries
@@ -132,7 +132,8 @@ async def batch_of_two_commands(call):
     anchor = (await call(f"{KV}/Set", set_request("log/{p}", "", {}))).header.log_time_ms
     sets = [{"key": b"log/{p}/%d" % number, "anchor": anchor} for number in range(1 + MUTATIONS_PER_COMMAND_MAX)]
     sets[0]["indexes"] = [{"name": "team_a", "value": b"x"}]
-    return kv_pb2.BatchRequest(operations=[{"set": each} for each in sets], request_id=b"batch")
+    generated = bytes(DRAWN_BYTES) + DRAWN_MARK  # so the commands run independently
+    return kv_pb2.BatchRequest(operations=[{"set": each} for each in sets], request_id=generated)
 
 
 @virtual_time
