@@ -24,16 +24,18 @@ LIMITS_CHANGED = (
 )
 
 
-def markers_for(operations: Sequence[Operation], routing: Routing) -> Iterator[list[Operation]]:
+def markers_for(
+    operations: Sequence[Operation], chunks: Sequence[slice], routing: Routing
+) -> Iterator[list[Operation]]:
     """Batches to send under the caller's id, before the chunks."""
     firsts: dict[int | None, Operation] = {}
-    digest = sha256()
+    digest = sha256(b"".join(b"%d," % chunk.stop for chunk in chunks))
     for position, operation in enumerate(operations):
         if not isinstance(operation, Get) and not operation.request_id:
             key = to_bytes("key", operation.key)
             firsts.setdefault(routing.partition_of(key), operation)
             digest.update(b"%d %d %b" % (position, len(key), key))
-    # A list with other keys gets other markers, so it is rejected before its first chunk.
+    # A list with other keys or cuts gets other markers, so it is rejected before its first chunk.
     version = UNREACHABLE_VERSION + int.from_bytes(digest.digest()[:7], "big")
     markers = [marker_for(write, version) for write in firsts.values()]
     for start in range(0, len(markers), MARKERS_PER_REQUEST):

@@ -53,7 +53,7 @@ class LongBatch:
 
     def markers(self, routing: Routing) -> Iterator[SplitBatch]:
         if self._given_id and not self._stays_whole:
-            for markers in markers_for(self._whole.operations, routing):
+            for markers in markers_for(self._whole.operations, self._spans, routing):
                 yield self._whole.with_operations(markers, self._given_id)
 
     def check(self, markers: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:

@@ -185,3 +185,11 @@ def test_a_batch_is_not_cut_under_an_id_that_was_aborted() -> None:
     with pytest.raises(RingholdError) as refused:
         check_markers([error("CONDITION_NOT_MET"), error("REQUEST_ABORTED")])
     assert refused.value.reason == "REQUEST_ABORTED"
+
+
+def test_the_markers_change_if_other_values_move_the_cuts() -> None:
+    """A write in another chunk has another id, so it would be applied again."""
+    routing = core_with_topology().routing
+    batches = [long_batch(sets([b"k"] * 4, bytes(size)), b"id") for size in (900_000, 900_000, 2**20)]
+    first, same, other = (next(batch.markers(routing)).encoded() for batch in batches)
+    assert first == same != other
