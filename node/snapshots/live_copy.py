@@ -123,13 +123,16 @@ class LiveCopy:
         """Changed rows go first, so that their keys do not pile up."""
         are_changes_due = self.changed.is_due
         part = self._tables.take(self.walk, self.changed) if self._tables and not are_changes_due else None
+        is_keepalive = self._tables is not None and self._tables.is_waiting and not (part or are_changes_due)
         changes = RowChanges()
         changes.deleted_starts.extend(start for start, _ in self._deleted_ranges)
         changes.deleted_ends.extend(end for _, end in self._deleted_ranges)
         self._deleted_ranges = []
-        rows = [] if part or are_changes_due else self.walk.next_rows()
+        rows = [] if part or are_changes_due or is_keepalive else self.walk.next_rows()
         is_urgent = not (rows or part) or self._chunks_ahead >= 1
-        if rows or part:
+        if is_keepalive:
+            is_urgent = False  # the copy waits for its child, so writers neither outrun it nor should wait for it
+        elif rows or part:
             changes.keys.extend(map(key_of, rows))
             changes.values.extend(map(value_of, rows))
             if is_urgent:

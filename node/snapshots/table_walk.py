@@ -18,8 +18,11 @@ REPLICA_BYTES_MIN = 16 * 1024 * 1024
 RANGE_BYTES_MIN = 512 * 1024
 """Each kind of row begins with this much in rows. Most kinds end before that."""
 
-PART_WAIT_S_MAX = 5.0
-"""A table is abandoned if its next part takes longer. The target gives up a stream that is silent for twice as long."""
+PART_WAIT_S_MAX = 60.0
+"""A table is abandoned if its next part takes longer. On a saturated machine, a healthy child needs many seconds."""
+
+KEEPALIVE_S = 2.0
+"""A chunk without rows is sent this often while a part is late, because the target gives up a silent stream."""
 
 FIRST_PAUSE_CHUNKS = 8
 """Chunks of rows after an abandoned table. The number doubles until a table succeeds, so that a lasting failure costs
@@ -36,11 +39,16 @@ class TableWalk:
         self._export: TableExport | None = None
         self._range: KeyRange = (b"", b"")
         self._part: TablePart | None = None
-        self._give_up_at = inf
+        self._give_up_at = self._keepalive_at = inf
         self._chunks_to_skip = 0
         self._pause_chunks = FIRST_PAUSE_CHUNKS
         self.held = ChangedKeys()
         """Keys that have changed since the table was begun. It may have their old rows, so they are sent after it."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a table is being written whose next part has not arrived."""
+        return self._export is not None and self._part is None
 
     def note_key(self, key: bytes, chunks: float) -> None:
         """Note a write ahead of the walk. Where the table will end is not known yet."""
@@ -60,6 +68,7 @@ class TableWalk:
             return True
         self._range = walk.rest_of_range
         self._give_up_at = min(self._give_up_at, self._now() + PART_WAIT_S_MAX)
+        self._keepalive_at = min(self._keepalive_at, self._now() + KEEPALIVE_S)
         try:
             self._part = self._export.take()
             if self._part is None and self._now() >= self._give_up_at:
@@ -68,15 +77,20 @@ class TableWalk:
             self._report_failure(str(error))
             self._abandon()
             return True
-        return self._part is not None
+        return self._part is not None or self._now() >= self._keepalive_at
 
     def take(self, walk: SnapshotRows, changed: ChangedKeys) -> TablePart | None:
-        """The next part, or None if rows are next. A last part advances `walk`, and adds the held keys to `changed`."""
+        """The next part, or None if rows are next or, while `is_waiting`, a keepalive.
+
+        A last part advances `walk`, and adds the held keys to `changed`.
+        """
         if self._export is None:
             self._chunks_to_skip = max(0, self._chunks_to_skip - 1)
             return None
         part, self._part = self._part, None
-        assert part is not None, "`prepare` has returned True"
+        self._keepalive_at = inf
+        if part is None:
+            return None
         self._give_up_at = inf
         walk.pass_part(part)
         if part.ends_table:
@@ -91,7 +105,7 @@ class TableWalk:
             self._export.close()
         self._export = self._part = None
         self._range = (b"", b"")
-        self._give_up_at = inf
+        self._give_up_at = self._keepalive_at = inf
         self.held = ChangedKeys()
 
     def _abandon(self) -> None:

@@ -1,6 +1,7 @@
 """Tables for a MemoryEngine, so that simulations cover snapshots by files. They are tiny, late, and sometimes fail."""
 
 from collections.abc import Callable, Iterator
+from itertools import repeat
 from random import Random
 
 from msgspec import msgpack
@@ -10,6 +11,8 @@ from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.tables import TableFailed, TablePart
+
+STALLED_POLLS = 30
 
 
 class MemoryExport:
@@ -41,7 +44,7 @@ class MemoryImport:
 
 
 class MemoryTables:
-    """An export fails before each of its parts with `failure_chance`."""
+    """An export fails before each part with `failure_chance`, and as often stalls long enough for a keepalive."""
 
     def __init__(self, engine: MemoryEngine, rng: Random, failure_chance: float = 0.03) -> None:
         self._engine = engine
@@ -71,6 +74,8 @@ class MemoryTables:
         for offset in range(0, max(1, len(content)), size):
             if self._rng.random() < self._failure_chance:
                 raise TableFailed("the child process was killed")
+            if self._rng.random() < self._failure_chance:
+                yield from repeat(None, STALLED_POLLS)
             piece, is_last = content[offset : offset + size], offset + size >= len(content)
             added_rows = len(rows) if is_last else 0
             yield TablePart(offset, added_rows, len(piece), 0, is_last, is_last and ends_range, last_key, piece)

@@ -33,8 +33,9 @@ PART_BYTES_MAX = 256 * 1024
 
 ROWS_PER_SCAN = 1024
 
-TABLE_S_MAX = 10.0
-"""A table ends early on a slow link. Until it ends, its changed keys pile up and the process keeps old files open."""
+TABLE_S_MAX = 30.0
+"""A table ends early on a slow link. Until it ends, its changed keys pile up and the process keeps old files open.
+Lowering it: a saturated machine, where a child needs seconds to start, spends much of its time on starts."""
 
 
 class TableOrder(NamedTuple):

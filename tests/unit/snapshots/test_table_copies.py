@@ -1,6 +1,7 @@
 """A live copy that sends table files ends with the same rows, and falls back to rows whenever a table fails."""
 
 import asyncio
+from itertools import count
 from random import Random
 
 import pytest
@@ -44,7 +45,7 @@ def rows_of(engine):
 async def copy_under_writes(rng):
     """Returns the number of tables."""
     source, target, installation = MemoryEngine(), MemoryEngine(), Installation(1, "n1", 0, table_engine="memory")
-    tables = TableWalk(tables=MemoryTables(source, rng, 0.1), now=float, report_failure=str)
+    tables = TableWalk(tables=MemoryTables(source, rng, 0.1), now=count(step=0.25).__next__, report_failure=str)
     copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
     receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
     rows_by_index, in_transit = [], []
@@ -80,7 +81,7 @@ async def copy_under_writes(rng):
 @pytest.mark.parametrize("seeds", [10, pytest.param(1_000, marks=pytest.mark.exhaustive)])
 @virtual_time
 async def test_the_target_has_the_rows_of_the_state_in_the_last_chunk(seeds):
-    """Whatever is written during a table, whichever chunks are lost, and whichever tables fail."""
+    """Whatever is written during a table, whichever chunks are lost, and whichever tables stall or fail."""
     assert sum([await copy_under_writes(Random(seed)) for seed in range(seeds)]) > 2 * seeds
 
 
@@ -109,6 +110,26 @@ def test_a_wrong_part_is_refused(encoded, engine, reason):
         installation.accept(chunk)
 
 
+def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
+    """They are not urgent, and do not postpone the deadline."""
+    monkeypatch.setattr(MemoryExport, "take", lambda _: None)
+    source, failures, sent, now = MemoryEngine(), [], {}, 0
+    state = GroupState(configuration=initial_configuration(["a"]).encode())
+    source.write(WriteBatch(dict.fromkeys([state_key(1), *KEYS], add_checksum(state.SerializeToString()))))
+    tables = TableWalk(tables=MemoryTables(source, Random(0)), now=lambda: now, report_failure=failures.append)
+    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    copy.next_chunk()
+    for now in range(60):
+        while copy.prepare():
+            sent[now] = copy.next_chunk()
+    assert list(sent) == list(range(2, 60, 2))
+    assert not any(chunk.changes or chunk.is_urgent or chunk.is_last for chunk in sent.values())
+    now = 60
+    assert copy.prepare()
+    assert copy.next_chunk().changes
+    assert failures == ["the child process was silent for 60 s"]
+
+
 async def fail_to_append(self, content):
     raise TableFailed("no space left on device")
 
@@ -129,6 +150,7 @@ async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, mon
             monkeypatch.setattr(installer, "SYNC_S_MAX", -1)
         elif trouble == "silent child":
             monkeypatch.setattr(MemoryExport, "take", lambda _: None)
+            monkeypatch.setattr(table_walk, "PART_WAIT_S_MAX", 5.0)
         elif trouble == "full disk":
             monkeypatch.setattr(MemoryImport, "append", fail_to_append)
         nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
