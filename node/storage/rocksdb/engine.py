@@ -40,13 +40,17 @@ from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
 from .reclaiming import Reclaimer
 from .room import CompactionRoom, number_of
-from .tables import RocksdbTables, try_ingest
+from .tables import RocksdbTables, try_ingest, unsorted_ingested_bytes
 from .views import RocksdbView, scan_forward
 
 LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
 GARBAGE_FILE = "garbage-estimate"
 TRANSFERS = "transfers"
+MERGE_POLL_S = 0.25
+MERGE_WAIT_S_MAX = 60.0
+"""A snapshot must progress even if RocksDB prefers other compactions for a long time."""
+
 FLUSH_POLL_S = 0.02
 
 CHECKS_PER_MEMTABLE = 128
@@ -221,6 +225,7 @@ class RocksdbEngine:
 
     async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
         """See `TableImport.ingest`. A table bypasses the WAL, so the batches before it are synced first."""
+        await self._wait_for_merge(check)
         await self.sync()
         while True:
             check()
@@ -232,6 +237,15 @@ class RocksdbEngine:
                 if not number_of(self._database, "num-immutable-mem-table"):
                     self._rotate_log()  # the memtable has the tombstones of the rows that the table replaces
             await self._wait_for_flushes()
+
+    async def _wait_for_merge(self, check: Callable[[], None]) -> None:
+        """A table lands in level 0 while that is being compacted. Without a pause, ever larger merges would follow."""
+        for _ in range(int(MERGE_WAIT_S_MAX / MERGE_POLL_S)):
+            check()
+            with self._guard:
+                if self._room.is_suspended or unsorted_ingested_bytes(self._database) < self._config.base_level_bytes:
+                    return
+            await asyncio.sleep(MERGE_POLL_S)
 
     async def _wait_for_flushes(self) -> None:
         while True:

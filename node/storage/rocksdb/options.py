@@ -63,6 +63,11 @@ class RocksdbConfig:
     def compaction_bytes(self) -> int:
         return 4 * self.table_bytes
 
+    @property
+    def base_level_bytes(self) -> int:
+        """The target size of the first sorted level. RocksDB also compacts level 0 at this size."""
+        return 2 * self.table_bytes
+
     def block_cache_bytes_for(self, stored_bytes: int) -> int:
         return max(self.block_cache_bytes, min(self.block_cache_bytes_max, stored_bytes // TABLE_BYTES_PER_CACHED_BYTE))
 
@@ -126,7 +131,7 @@ def _options_of(config: RocksdbConfig, cache: Cache) -> Options:
     options.set_level_zero_slowdown_writes_trigger(config.unsorted_files_max // 2)
     options.set_level_zero_stop_writes_trigger(config.unsorted_files_max)
     options.set_target_file_size_base(config.table_bytes)
-    options.set_max_bytes_for_level_base(2 * config.table_bytes)
+    options.set_max_bytes_for_level_base(config.base_level_bytes)
     options.set_max_compaction_bytes(config.compaction_bytes)
     options.set_max_manifest_file_size(16 * MIB)  # it only grows, by default up to 1 GiB
     options.set_max_open_files(config.open_files_max)

@@ -41,6 +41,14 @@ def number_of(database: Rdict, name: str) -> int:
     return int(number)
 
 
+def first_merge_bytes(database: Rdict) -> int:
+    """The size of level 0 and the first sorted level, to the MiB. RocksDB merges them whole, whatever its limit."""
+    statistics = database.property_value("rocksdb.levelstats")
+    assert statistics is not None, "every RocksDB has this property"
+    sizes_mib = [int(line.split()[2]) for line in statistics.splitlines()[2:]]
+    return (sizes_mib[0] + sizes_mib[number_of(database, "base-level")]) * MIB
+
+
 class CompactionRoom:
     """Its methods take microseconds, unless they suspend or resume. They raise the errors of rocksdict, and OSError."""
 
@@ -57,7 +65,7 @@ class CompactionRoom:
         """Whether any compaction fits, even if it finds nothing to drop, and a flush next to it."""
         database, config = self._database, self._config
         unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes
-        largest = unsorted + config.compaction_bytes + config.table_bytes
+        largest = max(unsorted + config.compaction_bytes, first_merge_bytes(database)) + config.table_bytes
         tables = min(largest, number_of(database, "live-sst-files-size"))
         return tables + 2 * number_of(database, "cur-size-all-mem-tables") <= self.free_bytes()
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from rocksdict import IngestExternalFileOptions, Rdict
 
 from ....api._internal.host.system import sync_content
+from ..keyspace import PREFIX_BYTES
 from ..tables import TableFailed
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .options import MIB, RocksdbConfig
@@ -115,6 +116,15 @@ class RocksdbTables:
             export.close()
             export.thread.join()
         self._thread.shutdown()
+
+
+def unsorted_ingested_bytes(database: Rdict) -> int:
+    """The size of the ingested tables in level 0. Unlike a flushed memtable, each has rows of one kind and group."""
+    return sum(
+        file["size"]
+        for file in database.live_files()
+        if file["level"] == 0 and file["start_key"][:PREFIX_BYTES] == file["end_key"][:PREFIX_BYTES]
+    )
 
 
 def try_ingest(database: Rdict, path: Path) -> bool:

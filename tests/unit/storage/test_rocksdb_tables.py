@@ -19,6 +19,7 @@ from ringhold.node.storage.rocksdb.gaps import SCANS_PER_SEARCH
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
 from ringhold.node.storage.rocksdb.table_export import ChildExport
 from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX, TableOrder
+from ringhold.node.storage.rocksdb.tables import unsorted_ingested_bytes
 from ringhold.node.storage.tables import TableFailed
 
 pytestmark = pytest.mark.long
@@ -176,3 +177,42 @@ def test_a_full_disk_fails_the_table_and_not_the_engine(source, tmp_path):
         target.write(WriteBatch(random_rows(500)))
         asyncio.run(target.sync())
         assert stored_rows(target) == random_rows(500)
+
+
+@pytest.fixture
+def behind(source, tmp_path):
+    """An engine whose compactions lag, with a table of 6 MiB that tombstones have kept in level 0."""
+    config = RocksdbConfig(table_bytes=MIB // 4, write_buffer_bytes=MIB // 4)
+    with closing(RocksdbEngine(tmp_path / "behind", config)) as engine:
+        engine._database.set_options({"disable_auto_compactions": "true"})
+        engine.write(WriteBatch(dict.fromkeys(random_rows(10, 1))))
+        asyncio.run(ingest(engine, first_table(source)))
+        yield engine
+
+
+def test_a_table_waits_until_earlier_ones_have_left_level_0(source, behind):
+    last_key = max(stored_rows(behind))
+    second = all_parts(source.tables.begin_export(last_key + b"\x00", ROWS.end))
+    unsorted = []
+
+    def check():
+        unsorted.append(unsorted_ingested_bytes(behind._database))
+        if len(unsorted) == 3:
+            behind._database.set_options({"disable_auto_compactions": "false"})
+
+    asyncio.run(ingest(behind, [part.content for part in second], check))
+    assert unsorted[0] >= 6 * MIB
+    assert unsorted[-1] == 0
+    assert stored_rows(behind) == stored_rows(source)
+
+
+@pytest.mark.parametrize("is_sorted", [False, True])
+def test_compactions_need_room_for_all_of_the_first_two_levels(behind, monkeypatch, is_sorted):
+    """They can be far larger than their targets."""
+    if is_sorted:
+        behind._database.set_options({"max_bytes_for_level_base": str(64 * MIB)})
+        behind._database.compact_range(None, None)
+    monkeypatch.setattr(behind._room, "free_bytes", lambda: 5 * MIB)
+    assert not behind._room.is_enough()
+    monkeypatch.setattr(behind._room, "free_bytes", lambda: 10 * MIB)
+    assert behind._room.is_enough()
