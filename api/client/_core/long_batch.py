@@ -89,7 +89,7 @@ class LongBatch:
             return self._is_within(NODE_LIMITS) or self._is_within(self._reported)
         if self._reported == Limits():  # `_spans` has the answer
             return False
-        return next(chunk_spans(self._encoded, self._reported)).stop == len(self._encoded)
+        return next(chunk_spans(self._encoded, self._reported)) == slice(0, len(self._encoded))
 
     def _is_within(self, limits: Limits) -> bool:
         """Whether a node may accept it. Anchors or too many protobuf fields can still make it too large."""
