@@ -61,7 +61,7 @@ class TableImport(Protocol):
     """One table that is being received. Its rows are invisible until `ingest`."""
 
     async def append(self, content: bytes) -> None:
-        """Raises TableFailed, for example if the device is full."""
+        """May wait for compactions. Raises EngineFailed, and TableFailed, for example if the device is full."""
 
     async def ingest(self, check: Callable[[], None]) -> None:
         """Add all rows atomically. The engine must have no row in their range. Raises TableFailed and EngineFailed.

@@ -47,10 +47,6 @@ LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
 GARBAGE_FILE = "garbage-estimate"
 TRANSFERS = "transfers"
-MERGE_POLL_S = 0.25
-MERGE_WAIT_S_MAX = 60.0
-"""A snapshot must progress even if RocksDB prefers other compactions for a long time."""
-
 FLUSH_POLL_S = 0.02
 
 CHECKS_PER_MEMTABLE = 128
@@ -102,6 +98,7 @@ class RocksdbEngine:
                     config=self._config,
                     guard=self._guard,
                     ingest=self._ingest,
+                    is_merge_behind=self._is_merge_behind,
                 )
             opened.callback(tables.close)
             self.tables: Tables | None = tables
@@ -225,7 +222,6 @@ class RocksdbEngine:
 
     async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
         """See `TableImport.ingest`. A table bypasses the WAL, so the batches before it are synced first."""
-        await self._wait_for_merge(check)
         await self.sync()
         while True:
             check()
@@ -238,14 +234,12 @@ class RocksdbEngine:
                     self._rotate_log()  # the memtable has the tombstones of the rows that the table replaces
             await self._wait_for_flushes()
 
-    async def _wait_for_merge(self, check: Callable[[], None]) -> None:
-        """A table lands in level 0 while that is being compacted. Without a pause, ever larger merges would follow."""
-        for _ in range(int(MERGE_WAIT_S_MAX / MERGE_POLL_S)):
-            check()
-            with self._guard:
-                if self._room.is_suspended or unsorted_ingested_bytes(self._database) < self._config.base_level_bytes:
-                    return
-            await asyncio.sleep(MERGE_POLL_S)
+    def _is_merge_behind(self) -> bool:
+        """A table lands in level 0 while that is being compacted. At full speed, ever larger merges would follow."""
+        with self._guard:
+            if self._room.is_suspended:
+                return False
+            return unsorted_ingested_bytes(self._database) >= self._config.base_level_bytes
 
     async def _wait_for_flushes(self) -> None:
         while True:

@@ -21,16 +21,30 @@ from .table_writer import TableOrder
 BUFFER_BYTES = 2 * MIB
 """Received bytes are written and synced in pieces of this size. A sync of the WAL may have to wait for one."""
 
+MERGE_POLL_S = 0.5
+MERGE_WAIT_S_MAX = 4.0
+"""For each piece, so about a minute for a table. In one long pause, the snapshot would count as stalled, its changed
+keys would pile up, and the leader could drop the log that follows it."""
+
 Check = Callable[[], None]
 
 
 class ReceivedFile:
     """A TableImport. All its file operations run in one `thread`, and therefore in order, even if one is cancelled."""
 
-    def __init__(self, *, path: Path, thread: Executor, ingest: Callable[[Path, Check], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        *,
+        path: Path,
+        thread: Executor,
+        ingest: Callable[[Path, Check], Awaitable[None]],
+        is_merge_behind: Callable[[], bool],
+    ) -> None:
         self._path = path
         self._thread = thread
         self._ingest = ingest
+        self._is_merge_behind = is_merge_behind
+        self._is_paced = True
         self._buffer: list[bytes] = []
         self._buffered_bytes = 0
 
@@ -48,7 +62,16 @@ class ReceivedFile:
         with suppress(RuntimeError):  # the engine is closed, and its next opening deletes the file
             self._thread.submit(self._path.unlink, missing_ok=True)
 
+    async def _wait_for_merge(self) -> None:
+        """Stops asking once the merges have caught up, because each answer lists all files of the engine."""
+        for _ in range(int(MERGE_WAIT_S_MAX / MERGE_POLL_S)):
+            self._is_paced = self._is_paced and self._is_merge_behind()
+            if not self._is_paced:
+                return
+            await asyncio.sleep(MERGE_POLL_S)
+
     async def _flush(self) -> None:
+        await self._wait_for_merge()
         contents, self._buffer = self._buffer, []
         self._buffered_bytes = 0
         try:
@@ -79,12 +102,14 @@ class RocksdbTables:
         config: RocksdbConfig,
         guard: EngineCallGuard,
         ingest: Callable[[bytes, Path, Check], Awaitable[None]],
+        is_merge_behind: Callable[[], bool],
     ) -> None:
         self._database = database
         self._folder = folder
         self._config = config
         self._guard = guard
         self._ingest = ingest
+        self._is_merge_behind = is_merge_behind
         self._exports: list[ChildExport] = []
         self._numbers = count()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="engine-import")
@@ -109,7 +134,9 @@ class RocksdbTables:
 
     def begin_import(self, prefix: bytes) -> ReceivedFile:
         path = self._folder / f"{next(self._numbers)}.received"
-        return ReceivedFile(path=path, thread=self._thread, ingest=partial(self._ingest, prefix))
+        return ReceivedFile(
+            path=path, thread=self._thread, ingest=partial(self._ingest, prefix), is_merge_behind=self._is_merge_behind
+        )
 
     def close(self) -> None:
         for export in self._exports:

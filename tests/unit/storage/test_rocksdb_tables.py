@@ -12,6 +12,7 @@ import pytest
 from support.devices import small_disk
 from support.table_files import ROWS, all_parts, ingest, next_part, random_rows, stored_rows
 
+from ringhold.node.snapshots.progress import HELD_S
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
 from ringhold.node.storage.rocksdb.engine import FILES, TRANSFERS, RocksdbEngine
@@ -19,7 +20,6 @@ from ringhold.node.storage.rocksdb.gaps import SCANS_PER_SEARCH
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
 from ringhold.node.storage.rocksdb.table_export import ChildExport
 from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX, TableOrder
-from ringhold.node.storage.rocksdb.tables import unsorted_ingested_bytes
 from ringhold.node.storage.tables import TableFailed
 
 pytestmark = pytest.mark.long
@@ -190,20 +190,23 @@ def behind(source, tmp_path):
         yield engine
 
 
-def test_a_table_waits_until_earlier_ones_have_left_level_0(source, behind):
-    last_key = max(stored_rows(behind))
-    second = all_parts(source.tables.begin_export(last_key + b"\x00", ROWS.end))
-    unsorted = []
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_a_table_arrives_in_short_pauses_while_earlier_ones_are_in_level_0(behind, monkeypatch, is_merged):
+    """One long pause would look like a stalled snapshot."""
+    paused_s = []
 
-    def check():
-        unsorted.append(unsorted_ingested_bytes(behind._database))
-        if len(unsorted) == 3:
-            behind._database.set_options({"disable_auto_compactions": "false"})
+    async def count_pause(seconds):
+        paused_s[-1] += seconds
 
-    asyncio.run(ingest(behind, [part.content for part in second], check))
-    assert unsorted[0] >= 6 * MIB
-    assert unsorted[-1] == 0
-    assert stored_rows(behind) == stored_rows(source)
+    if is_merged:
+        behind._database.compact_range(None, None)
+    monkeypatch.setattr(asyncio, "sleep", count_pause)
+    with closing(behind.tables.begin_import(ROWS.start)) as table:
+        for _ in range(2):
+            paused_s.append(0)
+            asyncio.run(table.append(bytes(2 * MIB)))
+    assert paused_s == ([0, 0] if is_merged else [4, 4])
+    assert max(paused_s) < HELD_S
 
 
 @pytest.mark.parametrize("is_sorted", [False, True])
