@@ -30,7 +30,7 @@ spec:
       automountServiceAccountToken: true # for the permissions in service-account.yaml
       enableServiceLinks: false # nodes find each other by DNS and ignore variables such as RINGHOLD_PORT
       # A restart takes seconds. A pod that is scaled away needs time to copy its data to the other nodes: allow 1 s for
-      # every 4 MiB of all leaving volumes together (the slowest pace of copies under load), plus 30 minutes.
+      # every 2 MiB of all leaving volumes together (a busy SQLite node is little faster), plus 30 minutes.
       terminationGracePeriodSeconds: 86400
       securityContext:
         runAsNonRoot: true

@@ -12,7 +12,7 @@ replicas: null
 processes: 1
 # At least the DNS cache time, so that during a rollout every cached answer includes a running pod.
 minReadySeconds: 30
-# For pods that are scaled away: allow 1 s for every 4 MiB of all leaving volumes together, plus 30 minutes.
+# For pods that are scaled away: allow 1 s for every 2 MiB of all leaving volumes together, plus 30 minutes.
 terminationGracePeriodSeconds: 86400
 clusterDomain: cluster.local
 
