@@ -27,7 +27,14 @@ from .admin.quota_commands import QuotaCommands
 from .admin.quota_sums import QuotaSums
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
-from .datadir.disk_space import Device, DiskRoomMeasured, DiskSpaceChanged, DiskSpaceMonitor
+from .datadir.disk_space import (
+    CompactionsPaused,
+    Device,
+    DiskRoomMeasured,
+    DiskSpaceChanged,
+    DiskSpaceEvent,
+    DiskSpaceMonitor,
+)
 from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
@@ -83,7 +90,7 @@ LEADERSHIP_TRANSFER_S_MAX = 1.5
 
 DISK_IS_STALLED = "its disk is stalled"
 
-NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceChanged | DiskRoomMeasured | LinkChanged
+NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
 
 
@@ -189,6 +196,7 @@ class RunningNode:
         self.disk_space = DiskSpaceMonitor(
             device=self._parts.device,
             reusable_bytes=engine.reusable_bytes,
+            compaction_space=engine.compaction_space,
             reserve=self.replication.admission.reserve,
             clock=clock,
             publish=self._handle_event,
@@ -513,6 +521,8 @@ class RunningNode:
                 self.replication.set_disk_full(is_short)
             case DiskRoomMeasured(room):
                 self.replication.set_disk_room(room)
+            case CompactionsPaused(bytes_to_free):
+                self._parts.warn("compactions_paused", bytes_to_free=bytes_to_free)
             case TopologyWritten():
                 self.indexes.coordinator.wake()
                 self.rebalancing.wake()
@@ -522,7 +532,7 @@ class RunningNode:
         figures = {
             "free_bytes": reserve.space.free_bytes,
             "reusable_bytes": reserve.reusable_bytes,
-            "reserve_bytes": reserve.bytes,
+            "reserve_bytes": reserve.bytes + reserve.compaction_bytes,
         }
         if reserve.is_short:
             self._parts.warn("disk_reserve_reached", **figures)

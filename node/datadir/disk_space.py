@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from math import ceil, inf
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeAlias
 
 from ...api._internal.host.durability import FILE_MODE
 from ...api._internal.host.system import allocate
@@ -18,6 +18,7 @@ from ...api.limits import MIB
 from ..raft.support import DiskRoom
 from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR
+from ..storage.engine import CompactionSpace
 from ..storage.folder_lock import folder_error
 from ..storage.space import FILL_FACTOR
 
@@ -50,6 +51,9 @@ exist. The ballast is at least twice as large, so reads through the log work aft
 BALLAST_FILE = "ballast"
 BALLAST_BYTES_MAX = 16 * MIB
 """At most half of the reserve. An engine needs about 6 MiB to start and to delete records."""
+
+MISSING_STEP_BYTES = 16 * MIB
+"""Paused compactions are reported again when they lack this much more."""
 
 
 class DiskSpace(NamedTuple):
@@ -147,6 +151,8 @@ class Reserve:
         self._reserve_bytes = reserve_bytes
         self.space = DiskSpace(0, 0)
         self.reusable_bytes = 0
+        self.compaction_bytes = 0
+        """Kept from Sets and copies in addition to the reserve, but not from deletes."""
         self.is_short = False
         self.unchecked_bytes = 0
         """What the node may have used of the device since `space` was read."""
@@ -159,6 +165,14 @@ class Reserve:
     def bytes(self) -> int:
         """The reserve in bytes."""
         return reserve_in_bytes(self._reserve_bytes, self.space.total_bytes)
+
+    def keep_for(self, compactions: CompactionSpace, space: DiskSpace) -> None:
+        """Stop the writes while lagging compactions still fit. Once they don't, deletes free no space.
+
+        A reserve below their usual need lets them pause anyway, so keeping more would only shrink a small disk.
+        """
+        is_useful = reserve_in_bytes(self._reserve_bytes, space.total_bytes) >= compactions.usual_bytes
+        self.compaction_bytes = compactions.extra_bytes if is_useful else 0
 
     def charge(self, stored_bytes: int) -> None:
         """Count an engine write. A request of a few MB can write more in a second than the reserve has."""
@@ -186,7 +200,7 @@ class Reserve:
 
     def bytes_above(self, percent: int) -> int:
         """The free space above this percentage of the reserve, as of the last check. Negative if it is below."""
-        floor = self.bytes * percent // 100
+        floor = self.bytes * percent // 100 + self.compaction_bytes
         above = self.space.free_bytes + self.reusable_bytes - floor
         on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200
         return above if on_device >= 0 else min(above, on_device)
@@ -216,10 +230,11 @@ class Reserve:
         """Update `is_short`. Returns whether it has changed."""
         before = self.is_short
         self.space, self.reusable_bytes = space, reusable_bytes
-        self._above_reserve_bytes = space.free_bytes + reusable_bytes - self.bytes if self.bytes else inf
+        usable = space.free_bytes + reusable_bytes - self.compaction_bytes
+        self._above_reserve_bytes = usable - self.bytes if self.bytes else inf
         self._above_half_bytes = self._above_reserve_bytes + self.bytes // 2
         required = self.bytes * RECOVERED_PERCENT // 100 if before else self.bytes
-        self.is_short = space.free_bytes < required // 2 or space.free_bytes + reusable_bytes < required
+        self.is_short = space.free_bytes < required // 2 or usable < required
         return self.is_short != before
 
 
@@ -252,7 +267,7 @@ class Reservation:
 
     @property
     def _bytes_above_floor(self) -> int:
-        return self._reserve.space.free_bytes - self._floor_bytes
+        return self._reserve.space.free_bytes - self._reserve.compaction_bytes - self._floor_bytes
 
     def use(self, row_bytes: int) -> None:
         """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""
@@ -309,6 +324,16 @@ class DiskRoomMeasured:
     room: DiskRoom
 
 
+@dataclass(frozen=True, slots=True)
+class CompactionsPaused:
+    """The disk is full, and deletes may free nothing. Freeing `bytes_to_free` is enough until the next such event."""
+
+    bytes_to_free: int
+
+
+DiskSpaceEvent: TypeAlias = DiskSpaceChanged | DiskRoomMeasured | CompactionsPaused
+
+
 class DiskSpaceMonitor:
     """Checks the device once a second, and when the reserve asks for it."""
 
@@ -317,13 +342,16 @@ class DiskSpaceMonitor:
         *,
         device: Device,
         reusable_bytes: Callable[[], int],
+        compaction_space: Callable[[], CompactionSpace],
         reserve: Reserve,
         clock: Clock,
-        publish: Callable[[DiskSpaceChanged | DiskRoomMeasured], None],
+        publish: Callable[[DiskSpaceEvent], None],
     ) -> None:
         self.reserve = reserve
         self._device = device
         self._reusable_bytes = reusable_bytes
+        self._compaction_space = compaction_space
+        self._reported_missing_bytes = 0
         self._clock = clock
         self._publish = publish
         self._checking = asyncio.Lock()
@@ -347,10 +375,21 @@ class DiskSpaceMonitor:
             charged = self.reserve.unchecked_bytes
             space = await self._device.disk_space()
             self.reserve.unchecked_bytes -= charged  # the answer may lack what was written meanwhile
+            compactions = self._compaction_space()
+            self.reserve.keep_for(compactions, space)
             if self.reserve.update(space, self._reusable_bytes()):
                 self._publish(DiskSpaceChanged(self.reserve.is_short))
             if self.reserve.is_short:
                 self._publish(DiskRoomMeasured(self.reserve.room))
+                self._report_missing(compactions.missing_bytes)
+            else:
+                self._reported_missing_bytes = 0
+
+    def _report_missing(self, missing_bytes: int) -> None:
+        if missing_bytes > self._reported_missing_bytes:
+            self._reported_missing_bytes = missing_bytes + MISSING_STEP_BYTES
+            # A new ballast may take some of the freed space.
+            self._publish(CompactionsPaused(self._reported_missing_bytes + BALLAST_BYTES_MAX))
 
 
 def read_disk_space(folder: Path) -> DiskSpace:

@@ -73,6 +73,22 @@ class WriteBatch:
 
 
 @dataclass(frozen=True, slots=True)
+class CompactionSpace:
+    """A compaction writes its files before it deletes the old ones.
+
+    usual_bytes: the free space that compactions need while they keep up with the writes.
+
+    extra_bytes: what they need beyond that until they have caught up.
+
+    missing_bytes: if not 0, none runs until this much more is free.
+    """
+
+    usual_bytes: int = 0
+    extra_bytes: int = 0
+    missing_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class EngineStats:
     """Size of the engine's files, and the number of batches written and synced since it was opened."""
 
@@ -190,6 +206,9 @@ class Engine(Reader, Protocol):
 
     def reusable_bytes(self) -> int:
         """Return about how much can be stored before the files grow, in space that deleted rows have left."""
+
+    def compaction_space(self) -> CompactionSpace:
+        """Return the free disk space that compactions need. May list the files if the device is nearly full."""
 
     def compaction_backlog(self) -> float:
         """Return how close the engine is to delaying writes, from 0 to 1.

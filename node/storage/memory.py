@@ -13,7 +13,17 @@ from pathlib import Path
 from random import Random
 from typing import TypeAlias
 
-from .engine import EngineFailed, EngineStats, FurtherKeys, KeyRange, Row, ViewClosed, WriteBatch, rows_within
+from .engine import (
+    CompactionSpace,
+    EngineFailed,
+    EngineStats,
+    FurtherKeys,
+    KeyRange,
+    Row,
+    ViewClosed,
+    WriteBatch,
+    rows_within,
+)
 from .failure import StickyFailure
 from .keyspace import Kind
 from .tables import Tables
@@ -260,6 +270,9 @@ class MemoryEngine:
 
     def reusable_bytes(self) -> int:
         return 0
+
+    def compaction_space(self) -> CompactionSpace:
+        return CompactionSpace()
 
     def compaction_backlog(self) -> float:
         return self.backlog

@@ -90,6 +90,7 @@ class SequencedEngine:
         self.checkpoint = engine.checkpoint
         self.stats = engine.stats
         self.reusable_bytes = engine.reusable_bytes
+        self.compaction_space = engine.compaction_space
         self.compaction_backlog = engine.compaction_backlog
         self.name = engine.name
         self.reuses_space_at_once = engine.reuses_space_at_once

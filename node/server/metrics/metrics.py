@@ -319,7 +319,8 @@ class NodeCollector:
         yield gauge("ringhold_disk_free_bytes", "Free space on the data directory's device.", reserve.space.free_bytes)
         yield gauge("ringhold_disk_size_bytes", "Size of the data directory's device.", reserve.space.total_bytes)
         yield gauge("ringhold_disk_reusable_bytes", "Free space inside the engine's files.", reserve.reusable_bytes)
-        yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are refused.", reserve.bytes)
+        kept_bytes = reserve.bytes + reserve.compaction_bytes
+        yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are refused.", kept_bytes)
         yield gauge("ringhold_disk_full", "1 while Sets are refused for lack of space.", int(reserve.is_short))
         write_loop = self._node.replication.write_loop
         blocked = "1 for each reason not to accept leadership."

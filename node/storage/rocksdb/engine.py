@@ -28,7 +28,7 @@ from ....api._internal.host.durability import make_folder, sync_file, sync_folde
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
 from ..disk_reads import disk_reads_of_thread
-from ..engine import EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
+from ..engine import CompactionSpace, EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
@@ -187,6 +187,10 @@ class RocksdbEngine:
     def reusable_bytes(self) -> int:
         """Always 0: compaction returns the space of deleted rows to the device."""
         return 0
+
+    def compaction_space(self) -> CompactionSpace:
+        with self._guard:
+            return self._room.space()
 
     def compaction_backlog(self) -> float:
         """The number of files that are not compacted yet, in relation to the number at which RocksDB delays writes."""

@@ -4,11 +4,14 @@ A compaction writes its tables before it deletes the old ones, and RocksDB does 
 nearly full device it would use up the disk reserve, and the next write to the WAL would stop the node.
 """
 
+import os
 import shutil
 import zlib
+from contextlib import suppress
 
 from rocksdict import Rdict
 
+from ..engine import CompactionSpace
 from .options import MIB, RocksdbConfig
 
 SPARE_BYTES = 2 * MIB
@@ -16,6 +19,15 @@ SPARE_BYTES = 2 * MIB
 
 MEMTABLE_BYTES_MIN = 3 * MIB // 2
 """A memtable grows in blocks of 1 MiB. With less, every sync would write a table."""
+
+LEVEL_MULTIPLIER = 10
+"""RocksDB's default ratio between the target sizes of two levels."""
+
+USUAL_MEMTABLES = 5
+"""At rest, level 0 has up to three flushed memtables, and the active one counts twice."""
+
+AMPLE_FACTOR = 4
+"""With this many times the space that compactions need, an exact figure is not worth listing the files."""
 
 BLOCK_BYTES = 4096
 """RocksDB compresses rows in blocks of about this size."""
@@ -41,16 +53,32 @@ def number_of(database: Rdict, name: str) -> int:
     return int(number)
 
 
-def first_merge_bytes(database: Rdict) -> int:
-    """The size of level 0 and the first sorted level, to the MiB. RocksDB merges them whole, whatever its limit."""
+def level_sizes(database: Rdict) -> list[int]:
+    """In bytes, to the MiB."""
     statistics = database.property_value("rocksdb.levelstats")
     assert statistics is not None, "every RocksDB has this property"
-    sizes_mib = [int(line.split()[2]) for line in statistics.splitlines()[2:]]
-    return (sizes_mib[0] + sizes_mib[number_of(database, "base-level")]) * MIB
+    return [int(line.split()[2]) * MIB for line in statistics.splitlines()[2:]]
+
+
+def first_merge_bytes(sizes: list[int], base_level: int, base_level_bytes: int) -> int:
+    """The size of level 0 and the first sorted level. RocksDB merges them whole, whatever its limit.
+
+    RocksDB chooses that base level by the size of the largest level. If that is not the last one, it may shrink to
+    half as it drains, and the next level can suddenly become the base. Then it counts too.
+
+    >>> [first_merge_bytes([5, 0, 0, 0, 10, *last], 4, 64) for last in [(100, 1000), (700, 300), (4000, 300)]]
+    [15, 715, 15]
+    """
+    merged = sizes[0] + sizes[base_level]
+    levels_below_next = len(sizes) - base_level - 2
+    largest = max(sizes[-1], max(sizes[1:]) // 2)
+    if levels_below_next > 0 and largest <= base_level_bytes * LEVEL_MULTIPLIER**levels_below_next:
+        merged += sizes[base_level + 1]
+    return merged
 
 
 class CompactionRoom:
-    """Its methods take microseconds, unless they suspend or resume. They raise the errors of rocksdict, and OSError."""
+    """Its methods take microseconds, except `switch` and `space`. They raise the errors of rocksdict, and OSError."""
 
     def __init__(self, *, database: Rdict, config: RocksdbConfig, is_suspended: bool) -> None:
         self._database = database
@@ -62,12 +90,36 @@ class CompactionRoom:
         return shutil.disk_usage(self._database.path()).free - SPARE_BYTES
 
     def is_enough(self) -> bool:
-        """Whether any compaction fits, even if it finds nothing to drop, and a flush next to it."""
+        return self._needed_bytes() <= self.free_bytes()
+
+    def space(self) -> CompactionSpace:
+        config = self._config
+        usual = config.compaction_bytes + config.table_bytes + USUAL_MEMTABLES * config.write_buffer_bytes
+        is_running = number_of(self._database, "num-running-compactions") > 0
+        needed, free = self._needed_bytes(), self.free_bytes()
+        if is_running and needed > usual and free < AMPLE_FACTOR * needed:
+            needed -= self._unfinished_bytes()
+        missing = 0 if is_running else max(0, needed - free)
+        return CompactionSpace(usual_bytes=usual, extra_bytes=max(0, needed - usual), missing_bytes=missing)
+
+    def _unfinished_bytes(self) -> int:
+        """What running compactions have written. The free space lacks it only until they end."""
+        on_disk = 0
+        with os.scandir(self._database.path()) as files:
+            for file in files:
+                if file.name.endswith(".sst"):
+                    with suppress(FileNotFoundError):  # a compaction has just deleted it
+                        on_disk += file.stat().st_size
+        return max(0, on_disk - number_of(self._database, "total-sst-files-size"))
+
+    def _needed_bytes(self) -> int:
+        """For any compaction, even if it finds nothing to drop, and a flush next to it."""
         database, config = self._database, self._config
         unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes
-        largest = max(unsorted + config.compaction_bytes, first_merge_bytes(database)) + config.table_bytes
+        merged = first_merge_bytes(level_sizes(database), number_of(database, "base-level"), config.base_level_bytes)
+        largest = max(unsorted + config.compaction_bytes, merged) + config.table_bytes
         tables = min(largest, number_of(database, "live-sst-files-size"))
-        return tables + 2 * number_of(database, "cur-size-all-mem-tables") <= self.free_bytes()
+        return tables + 2 * number_of(database, "cur-size-all-mem-tables")
 
     def is_flush_due(self, memtable_bytes: int) -> bool:
         """The table is written before the WAL is deleted, so a flush comes early, and waits if it does not fit."""

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
 from ..disk_reads import disk_reads_of_thread
-from ..engine import EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
+from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
@@ -113,6 +113,9 @@ class SqliteEngine:
 
     def stats(self) -> EngineStats:
         return EngineStats(self._bytes_of("*"), self._syncs.written, self._syncs.synced)
+
+    def compaction_space(self) -> CompactionSpace:
+        return CompactionSpace()
 
     def compaction_backlog(self) -> float:
         """Always 0: SQLite has no compactions."""

@@ -22,7 +22,7 @@ from ringhold.node.datadir.disk_space import (
     reserve_in_bytes,
 )
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.storage.engine import CompactionSpace, EngineFailed
 
 pytestmark = pytest.mark.long
 
@@ -65,7 +65,12 @@ async def test_the_monitor_reports_changes_only() -> None:
     """It checks the device once a second."""
     device, changes = FakeDevice(500, 1_000), list[object]()
     watch = DiskSpaceMonitor(
-        device=device, reusable_bytes=lambda: 0, reserve=Reserve(100), clock=LoopClock(), publish=changes.append
+        device=device,
+        reusable_bytes=lambda: 0,
+        compaction_space=CompactionSpace,
+        reserve=Reserve(100),
+        clock=LoopClock(),
+        publish=changes.append,
     )
     running = asyncio.ensure_future(watch.run())
     for free, expected in ((500, []), (50, [True]), (105, [True]), (200, [True, False])):
