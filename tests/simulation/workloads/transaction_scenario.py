@@ -68,7 +68,9 @@ async def wait_until_none_left(simulator: Simulator, *counters: str) -> None:
             if getattr(load_state(engine, group), counter)
         ]
 
-    await simulator._wait_until_none(left, SETTLED_S_MAX, "after the last request, there are still")
+    # Meanwhile the scrub may remove a void claim, which adds a decision of its own.
+    seconds = 2 * SETTLED_S_MAX if "decisions" in counters else SETTLED_S_MAX
+    await simulator._wait_until_none(left, seconds, "after the last request, there are still")
 
 
 class TransactionCluster:
