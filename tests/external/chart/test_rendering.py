@@ -231,7 +231,8 @@ def test_following_needs_the_schedule() -> None:
 
 @pytest.mark.parametrize("values", ["backup.enabled=true", f"backup.enabled=true,{FOLLOW}"])
 @pytest.mark.parametrize(
-    ("release", "lacked"), [(FORMAT_3, ["backup.verifySchedule="]), (FORMAT_4, []), (FORMAT_5, [])]
+    ("release", "lacked"),
+    [(FORMAT_3, ["backup.verifySchedule="]), (FORMAT_4, []), (FORMAT_5, ["terminationGracePeriodSeconds=86400"])],
 )
 def test_the_values_of_earlier_releases_suffice(tmp_path, values, release, lacked) -> None:
     """`helm upgrade --reuse-values` renders the templates with the defaults of the installed chart."""
