@@ -14,7 +14,7 @@ from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, DropIndexRequest
-from ringhold.node.indexes import claim_audit, coordinator
+from ringhold.node.indexes import claim_audit, coordinator, service
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
 from ringhold.node.statemachine.unique_entries import UniqueEntries
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -124,7 +124,8 @@ async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_findin
     """Records get the same values whenever no index refuses that, and some expire, while a node scrubs."""
     monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 2)
     if not is_failure_shared:
-        monkeypatch.setattr(coordinator, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
+        for module in (coordinator, service):
+            monkeypatch.setattr(module, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
     rng, keys = Random(seed), [b"k%d" % number for number in range(8)]
     async with cluster() as made:
         node = made.node(0)
