@@ -11,6 +11,9 @@ from pathlib import Path
 from support.nodes import STOP_TIMEOUT_S
 from support.ports import free_ports
 
+DEVELOPER_SETTINGS = ("RINGHOLD_", "PYTHON", "PYTEST_")
+"""Prefixes of variables. PYTEST_ADDOPTS may name plugins that a new environment lacks."""
+
 
 class Environment:
     """Commands run in its folder, with its programs first on the PATH and without the developer's settings."""
@@ -19,7 +22,7 @@ class Environment:
         self.folder = folder
         self._prefix = folder / "venv"
         subprocess.run([python, "-m", "venv", "--without-pip", self._prefix], check=True)
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("RINGHOLD_", "PYTHON"))}
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(DEVELOPER_SETTINGS)}
         self._variables = kept | {
             "PATH": f"{self._prefix / 'bin'}{os.pathsep}{os.environ['PATH']}",
             "XDG_CONFIG_HOME": str(folder),
