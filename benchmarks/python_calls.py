@@ -22,6 +22,9 @@ PACKAGE = str(Path(ringhold.__file__).parent) + "/"
 ROOMS = ("api/", "gossip/", "node/", "ring/")
 DEFAULT_OPERATIONS = ("get", "set_1", "set_32", "batch", "page")
 
+COMPREHENSIONS = frozenset(("<listcomp>", "<setcomp>", "<dictcomp>"))
+"""Not counted, because Python 3.11 calls them as functions and later versions inline them (PEP 709)."""
+
 
 @contextmanager
 def counting_calls() -> Iterator["Counter[CodeType]"]:
@@ -29,7 +32,7 @@ def counting_calls() -> Iterator["Counter[CodeType]"]:
     calls: Counter[CodeType] = Counter()
 
     def count(frame: FrameType, event: str, _: object) -> None:
-        if event == "call":
+        if event == "call" and frame.f_code.co_name not in COMPREHENSIONS:
             calls[frame.f_code] += 1
 
     sys.setprofile(count)
