@@ -86,17 +86,18 @@ class LongBatch:
         if self._reported is None:
             return True
         if self._given_id:
-            return self._is_within(NODE_LIMITS) or self._is_within(self._reported)
+            return self._is_within_any(NODE_LIMITS, self._reported)
         if self._reported == Limits():  # `_spans` has the answer
             return False
         return next(chunk_spans(self._encoded, self._reported)) == slice(0, len(self._encoded))
 
-    def _is_within(self, limits: Limits) -> bool:
+    def _is_within_any(self, *limits: Limits) -> bool:
         """Whether a node may accept it. Anchors or too many protobuf fields can still make it too large."""
-        if len(self._encoded) > limits.batch_operations_max:
+        byte_limits = [each.batch_bytes_max for each in limits if len(self._encoded) <= each.batch_operations_max]
+        if not byte_limits:
             return False
         request = kv_pb2.BatchRequest(operations=self._encoded, request_id=self._given_id)
-        return request.ByteSize() <= limits.batch_bytes_max
+        return request.ByteSize() <= max(byte_limits)
 
     def _repeats_one_request(self) -> bool:
         """The id and anchor of an InDoubt belong to one chunk. With them, the other chunks would be applied again."""
