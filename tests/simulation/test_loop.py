@@ -1,6 +1,7 @@
 """The event loop with virtual time."""
 
 import asyncio
+import signal
 from contextvars import ContextVar
 
 import pytest
@@ -52,6 +53,32 @@ def test_a_deadlock_is_detected() -> None:
     """Waiting without a timer raises Deadlock."""
     with pytest.raises(Deadlock):
         simulate(asyncio.Event().wait())
+
+
+@pytest.mark.timeout(300, method="signal")
+@pytest.mark.parametrize("interrupted", ["task", "callback"])
+def test_the_timeout_of_a_test_ends_its_simulation(interrupted: str) -> None:
+    """It does so although the scenario handles all errors, as the simulator does."""
+    notes: list[object] = []
+
+    def time_out() -> None:
+        signal.raise_signal(signal.SIGALRM)
+        notes.append("not interrupted")
+
+    async def work() -> None:
+        time_out()
+
+    async def scenario() -> None:
+        running().set_exception_handler(lambda *_: None)
+        if interrupted == "task":
+            await asyncio.gather(work(), return_exceptions=True)
+        else:
+            running().call_soon(time_out)
+        await note_after(1, notes, "not stopped")
+
+    with pytest.raises(pytest.fail.Exception, match="Timeout"):
+        simulate(scenario())
+    assert notes == []
 
 
 def test_an_exited_process_runs_no_callbacks() -> None:

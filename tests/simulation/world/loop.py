@@ -8,11 +8,15 @@ crash.
 import asyncio
 import heapq
 import logging
+import signal
+import threading
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from math import inf
+from types import FrameType
 from typing import Any, TypeAlias, TypeVar, TypeVarTuple
 
 Result = TypeVar("Result")
@@ -242,11 +246,42 @@ def close_task(task: "asyncio.Task[Any]") -> None:
         logging.getLogger(__name__).debug("a task of an exited process did not close: %s", error)
 
 
+@contextmanager
+def stopping_at_test_timeout(loop: SimulationLoop) -> Iterator[None]:
+    """Stop the loop and raise the failure of pytest-timeout, whichever callback its signal interrupts.
+
+    asyncio would take it for an error of that callback and continue. The run would then report a violation, which
+    passes for a bug of the product or for the detection of a planted one.
+    """
+    fail_test = signal.getsignal(signal.SIGALRM)
+    if not callable(fail_test) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    failures: list[BaseException] = []
+
+    def on_alarm(number: int, frame: FrameType | None) -> None:
+        try:
+            fail_test(number, frame)
+        except BaseException as failure:
+            failures.append(failure)
+            loop.stop()
+            raise  # the callback may be in an endless loop
+
+    signal.signal(signal.SIGALRM, on_alarm)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGALRM, fail_test)
+        if failures:
+            raise failures[0] from None
+
+
 def simulate(work: Coroutine[Any, Any, Result]) -> Result:
     """Run `work` to its end on a new loop."""
     loop = SimulationLoop()
     try:
-        return loop.run_until_complete(work)
+        with stopping_at_test_timeout(loop):
+            return loop.run_until_complete(work)
     finally:
         for task in asyncio.all_tasks(loop):
             close_task(task)
