@@ -7,6 +7,7 @@ then. Queueing delay is therefore measured (no coordinated omission).
 import asyncio
 import random
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -25,6 +26,9 @@ START_INTERVAL_S = 0.002
 
 CALLERS = 64
 """Concurrent callers at saturation."""
+
+FAILURES_KEPT = 10
+"""Messages that a report has for each type of error."""
 
 UNCOALESCED = ClientConfig(coalesce=False)
 """Without coalescing each call is a request, so the latency is that of the nodes."""
@@ -67,6 +71,15 @@ class Latencies:
         return max(self.seconds)
 
 
+def frequent_failures(failures: Sequence[str]) -> dict[str, int]:
+    """Counts of the most frequent messages of each error type, so that timeouts cannot hide a rare wrong answer."""
+    by_type: dict[str, Counter[str]] = {}
+    for message in failures:
+        error_type = message.partition(":")[0]
+        by_type.setdefault(error_type, Counter())[message] += 1
+    return {message: count for each in by_type.values() for message, count in each.most_common(FAILURES_KEPT)}
+
+
 @dataclass(slots=True)
 class SteadyLoad:
     """Sets and Gets of random keys among `records`. A new phase begins by replacing `latencies`."""
@@ -94,13 +107,22 @@ class SteadyLoad:
 
     @asynccontextmanager
     async def running(self, per_s: float) -> AsyncIterator[None]:
-        """Run the load at this rate during the block, then wait for the operations in progress."""
+        """Run the load at this rate during the block, then wait for the operations in progress.
+
+        An unexpected exception of an operation is raised at the end.
+        """
         beginning = asyncio.create_task(self._start_operations(per_s))
         try:
             yield
         finally:
             beginning.cancel()
             await asyncio.gather(beginning, *self._tasks, return_exceptions=True)
+        for task in self._tasks:
+            task.result()
+
+    def _discard_unless_raised(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled() or task.exception() is None:
+            self._tasks.discard(task)
 
     async def _start_operations(self, per_s: float) -> None:
         due = self.clock()
@@ -108,7 +130,7 @@ class SteadyLoad:
             while due <= self.clock():
                 task = asyncio.create_task(self._operation(due, self.latencies))
                 self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
+                task.add_done_callback(self._discard_unless_raised)
                 due += 1 / per_s
             await asyncio.sleep(START_INTERVAL_S)
 

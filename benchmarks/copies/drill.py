@@ -12,7 +12,6 @@ import shlex
 import signal
 import sys
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, field
@@ -27,7 +26,7 @@ from ..machine import describe_machine
 from ..plan import Progress
 from ..report import progress_printer, wide_console
 from ..servers import Cluster, disk_bytes_of
-from ..steady_load import Latencies
+from ..steady_load import Latencies, frequent_failures
 from .background import JOBS, costs_of
 from .changes import Changes, name_of
 from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
@@ -35,7 +34,7 @@ from .ledger import Ledger
 from .logs import Copies, copies_of
 from .records import Dataset
 from .replicas import LocalReplicas
-from .traffic import FAILURES_KEPT, Traffic
+from .traffic import Traffic
 
 SAMPLE_S = 0.5
 READS_PER_WRITE = 0.2
@@ -187,7 +186,7 @@ class Drill:
         step.seconds = time.time() - step.began_at
         step.calls = len(latencies.seconds)
         step.failed = len(latencies.failures)
-        step.failures = dict(Counter(latencies.failures).most_common(FAILURES_KEPT))
+        step.failures = frequent_failures(latencies.failures)
         step.slowest_s = max(latencies.seconds, default=0.0)
         step.copies = await asyncio.to_thread(copies_of, self.cluster.servers, step.began_at)
         step.disk_bytes = {

@@ -14,7 +14,6 @@ import signal
 import subprocess
 import sys
 import time
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, nullcontext
 from dataclasses import asdict, dataclass, field
@@ -30,13 +29,12 @@ from ..machine import describe_machine
 from ..plan import Progress
 from ..report import Report, progress_printer, wide_console
 from ..servers import TICKS_PER_S, Servers
-from ..steady_load import Latencies
+from ..steady_load import Latencies, frequent_failures
 from .changes import name_of
 from .folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
 from .joins import Joinable, loaded_mongodb_folder, mongodb_in, ringhold_in
 from .logs import Copies
 from .records import SMALL_BYTES, Dataset
-from .traffic import FAILURES_KEPT
 
 SLOWDOWN_TARGET = 3.0
 RELEASE = "0.4.0"
@@ -115,9 +113,9 @@ async def measure(system: Joinable, run: Run, options: argparse.Namespace) -> No
         await join(system, run, during, options)
     if run.variant == "idle" and run.copy_s is not None:
         run.idle_loop_cpu_s = run.copy_s * await idle_loop_cores(system.servers)
-    failures = Counter(before.failures + during.failures + otherwise.failures)
-    run.failed = failures.total()
-    run.failures = dict(failures.most_common(FAILURES_KEPT))
+    failures = before.failures + during.failures + otherwise.failures
+    run.failed = len(failures)
+    run.failures = frequent_failures(failures)
     if during.seconds:
         run.p99_before_ms = before.percentiles.p99_ms
         run.p99_during_ms = during.percentiles.p99_ms

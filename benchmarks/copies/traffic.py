@@ -7,9 +7,6 @@ from ..steady_load import SteadyLoad
 from .ledger import Ledger
 from .records import PER_CUSTOMER, PREFIX, customer_of, is_deleted, key_of, number_of
 
-FAILURES_KEPT = 10
-"""The most frequent messages that a report has."""
-
 
 class Traffic(SteadyLoad):
     """`sets_share` of the calls write, and `queries_share` of the others ask for the orders of a customer."""

@@ -5,7 +5,8 @@ from typing import cast
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from benchmarks.steady_load import CALLERS, Latencies, SteadyLoad
+from benchmarks.errors import BenchmarkFailed
+from benchmarks.steady_load import CALLERS, FAILURES_KEPT, Latencies, SteadyLoad, frequent_failures
 from ringhold import AsyncClient
 from ringhold.api.errors import Unavailable
 from ringhold.node.runtime.clock import LoopClock
@@ -62,3 +63,29 @@ async def test_operations_count_for_their_phase() -> None:
 async def test_saturation_rate() -> None:
     """At saturation, each caller starts the next operation as soon as the previous one returns."""
     assert await steady_load(SlowClient(0.1)).saturation_rate_per_s(2.0) == pytest.approx(CALLERS * 10, rel=0.06)
+
+
+async def failures_of(errors):
+    class Failing(SteadyLoad):
+        async def call(self, number):
+            if errors:
+                raise errors.pop(0)
+
+    steady = Failing(None, 1, clock=LoopClock().now)
+    async with steady.running(100):
+        await pass_time(1.0)
+    return steady.latencies.failures
+
+
+@virtual_time
+async def test_frequent_errors_do_not_hide_a_wrong_answer():
+    errors = [Unavailable("DRAINING", f"node {number}") for number in range(2 * FAILURES_KEPT)] * 2
+    reported = frequent_failures(await failures_of([*errors, BenchmarkFailed("a stale value")]))
+    assert reported.pop("BenchmarkFailed: a stale value") == 1
+    assert list(reported.values()) == [2] * FAILURES_KEPT
+
+
+@virtual_time
+async def test_unexpected_exception_fails_the_run():
+    with pytest.raises(ValueError, match="malformed"):
+        await failures_of([ValueError("a malformed key")])
