@@ -63,3 +63,17 @@ def test_another_seed_gives_another_trace() -> None:
 def test_the_hash_seed_changes_nothing(draw: Draw, first_run: RunResult) -> None:
     """The trace does not depend on hash(), which differs between processes."""
     assert digest_in_another_process(draw, "1") == first_run.digest
+
+
+DECODE_UNDER_LOWERED_LIMITS = """
+import msgspec
+from ringhold.node.gateway.bulk import delete_range, key_pages
+key_pages.KEYS_PER_PAGE_MAX = delete_range.PARTITIONS_PER_PAGE = 1
+msgspec.convert([b"id", [(1, b"a"), (1, b"b")], b""], key_pages.PendingKeys)
+msgspec.convert([b"id", [(0, 1, b"a"), (1, 1, b"b")], 2], delete_range.Position)
+"""
+
+
+def test_a_lowered_limit_does_not_reach_the_cached_token_decoders():
+    """Otherwise the first seed of a process would decide which page tokens the later ones accept."""
+    subprocess.run([sys.executable, "-c", DECODE_UNDER_LOWERED_LIMITS], check=True)

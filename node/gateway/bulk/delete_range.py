@@ -7,7 +7,7 @@ after the deletion had ended. For the same reason the first call only creates a 
 
 import asyncio
 import random
-from typing import Annotated
+from typing import Annotated, TypeAlias
 
 import msgspec
 
@@ -43,11 +43,15 @@ class Cursor(msgspec.Struct, array_like=True):
     key: bytes
 
 
+Cursors: TypeAlias = Annotated[list[Cursor], msgspec.Meta(max_length=PARTITIONS_PER_PAGE)]
+"""An alias, because Python 3.14 evaluates annotations at first use, when a test may have lowered the limit."""
+
+
 class Position(msgspec.Struct, array_like=True):
     """The content of a page token. The deletion has not begun in the partitions from `next_partition` on."""
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
-    cursors: Annotated[list[Cursor], msgspec.Meta(max_length=PARTITIONS_PER_PAGE)]
+    cursors: Cursors
     next_partition: Annotated[int, msgspec.Meta(ge=0)]
 
 

@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Annotated, NamedTuple
+from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -42,6 +42,11 @@ TOKEN_KEY_BYTES_MAX = 24 * KIB
 REFUSALS_OF_COMMANDS = (PATCHES_TOO_LARGE, NOT_INDEXABLE)
 """These may be due to the work or the new unique values of other records in a command. The record is tried alone."""
 
+AnchoredKeys: TypeAlias = Annotated[
+    list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
+]
+"""An alias, because Python 3.14 evaluates annotations at first use, when a test may have lowered the limit."""
+
 
 class PendingKeys(msgspec.Struct, array_like=True):
     """The content of a page token: the keys to change, each after its anchor, and the token of the next matches.
@@ -51,9 +56,7 @@ class PendingKeys(msgspec.Struct, array_like=True):
     """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
-    keys: Annotated[
-        list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
-    ]
+    keys: AnchoredKeys
     following: bytes
     sweep: SweepPosition | None = None
     rebuilt_ids: Annotated[
