@@ -1,4 +1,4 @@
-"""The errors that end a benchmark, or one run of it, without a figure."""
+"""The errors that end a benchmark, one run of it, or one call."""
 
 
 class BenchmarkFailed(Exception):
@@ -7,3 +7,7 @@ class BenchmarkFailed(Exception):
 
 class InvalidRun(Exception):
     """A run says nothing about the servers: the load generator was the bottleneck, or a request failed."""
+
+
+class CallFailed(Exception):
+    """Another system has failed a call. A steady load counts it and goes on, as for a RingholdError."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from ringhold import AsyncClient, ClientConfig, RingholdError, Set
 
 from .bodies import VALUE, key_of
-from .errors import BenchmarkFailed
+from .errors import BenchmarkFailed, CallFailed
 from .figures import Percentiles, percentiles
 
 SETS_SHARE = 0.5
@@ -72,7 +72,7 @@ class Latencies:
 
 
 def frequent_failures(failures: Sequence[str]) -> dict[str, int]:
-    """Counts of the most frequent messages of each error type, so that timeouts cannot hide a rare wrong answer."""
+    """Counts of the most frequent messages of each error type, so that timeouts cannot hide a rare error."""
     by_type: dict[str, Counter[str]] = {}
     for message in failures:
         error_type = message.partition(":")[0]
@@ -109,7 +109,7 @@ class SteadyLoad:
     async def running(self, per_s: float) -> AsyncIterator[None]:
         """Run the load at this rate during the block, then wait for the operations in progress.
 
-        An unexpected exception of an operation is raised at the end.
+        A wrong answer or an unexpected exception is raised at the end, even if the block has raised too.
         """
         beginning = asyncio.create_task(self._start_operations(per_s))
         try:
@@ -117,8 +117,8 @@ class SteadyLoad:
         finally:
             beginning.cancel()
             await asyncio.gather(beginning, *self._tasks, return_exceptions=True)
-        for task in self._tasks:
-            task.result()
+            for task in self._tasks:
+                task.result()
 
     def _discard_unless_raised(self, task: asyncio.Task[None]) -> None:
         if task.cancelled() or task.exception() is None:
@@ -137,12 +137,12 @@ class SteadyLoad:
     async def _operation(self, due: float, latencies: Latencies) -> None:
         try:
             await self.call(self.rng.randrange(self.records))
-        except (RingholdError, BenchmarkFailed) as error:
+        except (RingholdError, CallFailed) as error:
             latencies.failures.append(f"{type(error).__name__}: {error}")
         latencies.seconds.append(self.clock() - due)
 
     async def call(self, number: int) -> None:
-        """One operation on the record with this number. Other loads override it, and may raise BenchmarkFailed."""
+        """One operation on the record with this number. An override raises BenchmarkFailed for a wrong answer."""
         if self.rng.random() < self.sets_share:
             await self.client.set(key_of(number), VALUE)
         else:

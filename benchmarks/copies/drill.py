@@ -114,7 +114,7 @@ class Drill:
         disks = self.outcome.steps[-1].disk_bytes.values()
         self.outcome.disk_bytes_per_record["at the end"] = sum(disks) // len(disks) // dataset.records
         if failed := sum(step.failed for step in self.outcome.steps):
-            raise BenchmarkFailed(f"{failed} calls failed or had a wrong answer; the records are right at the end")
+            raise BenchmarkFailed(f"{failed} calls failed; the records are right at the end")
 
     async def _stop_and_bring_back(self, name: str, seconds: float, writes_per_s: float) -> None:
         await self._under_load(name, lambda: self.changes.stop_for(seconds), writes_per_s)

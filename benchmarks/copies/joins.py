@@ -11,7 +11,7 @@ from typing import Any
 
 from ringhold import AsyncClient
 
-from ..errors import BenchmarkFailed
+from ..errors import BenchmarkFailed, CallFailed
 from ..mongodb import MongoDbServers, command_at
 from ..servers import READY_TIMEOUT_S, UNSCRUBBED, Cluster, Server
 from ..steady_load import UNCOALESCED, SteadyLoad
@@ -83,7 +83,7 @@ class MongoDbTraffic(SteadyLoad):
             elif await self.client.find_one(wanted) is None:
                 raise BenchmarkFailed(f"{wanted} is missing")
         except PyMongoError as error:
-            raise BenchmarkFailed(str(error)) from error
+            raise CallFailed(str(error)) from error
 
 
 def document_of(number: int, revision: int) -> dict[str, Any]:

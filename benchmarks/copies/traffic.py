@@ -1,4 +1,4 @@
-"""Writes, Gets and queries of random records of a dataset. A wrong answer counts as a failed call."""
+"""Writes, Gets and queries of random records of a dataset. A wrong answer fails the run."""
 
 from ringhold import AsyncClient
 

@@ -5,7 +5,7 @@ from typing import cast
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from benchmarks.errors import BenchmarkFailed
+from benchmarks.errors import BenchmarkFailed, CallFailed
 from benchmarks.steady_load import CALLERS, FAILURES_KEPT, Latencies, SteadyLoad, frequent_failures
 from ringhold import AsyncClient
 from ringhold.api.errors import Unavailable
@@ -78,14 +78,15 @@ async def failures_of(errors):
 
 
 @virtual_time
-async def test_frequent_errors_do_not_hide_a_wrong_answer():
+async def test_frequent_errors_do_not_hide_a_rare_one():
     errors = [Unavailable("DRAINING", f"node {number}") for number in range(2 * FAILURES_KEPT)] * 2
-    reported = frequent_failures(await failures_of([*errors, BenchmarkFailed("a stale value")]))
-    assert reported.pop("BenchmarkFailed: a stale value") == 1
+    reported = frequent_failures(await failures_of([*errors, CallFailed("no primary")]))
+    assert reported.pop("CallFailed: no primary") == 1
     assert list(reported.values()) == [2] * FAILURES_KEPT
 
 
+@pytest.mark.parametrize("error", [BenchmarkFailed("a stale value"), ValueError("a malformed key")])
 @virtual_time
-async def test_unexpected_exception_fails_the_run():
-    with pytest.raises(ValueError, match="malformed"):
-        await failures_of([ValueError("a malformed key")])
+async def test_wrong_answer_fails_the_run(error):
+    with pytest.raises(type(error), match=str(error)):
+        await failures_of([error])
