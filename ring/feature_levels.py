@@ -112,3 +112,5 @@ CLOCK_READINGS_LEVEL = 5
 """An idle group with TTLs passes its log time on in heartbeats and votes, and does not log it."""
 CHECKED_BATCH_IDS_LEVEL = 5
 """Every gateway rejects all of a batch's writes to a partition if the batch's id is already in use there."""
+
+# Level 6
