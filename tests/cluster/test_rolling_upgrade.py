@@ -56,7 +56,7 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         raised = json.loads(ringhold(second, "cluster", "upgrade", "-o", "json").stdout)
         assert (raised["feature_level_before"], raised["feature_level"]) == (1, 5)
         assert formats_of(nodes) == [6, 6, 6]
-        assert f"feature level 5; version {__version__}" in ringhold(third, "status").stdout
+        assert f"feature level 6; version {__version__}" in ringhold(third, "status").stdout
         assert "already 5" in ringhold(first, "cluster", "upgrade").stdout
         cluster.wait_for_load()
 
@@ -64,7 +64,7 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         third.release = FORMAT_2
         third.start()
         assert third.wait() != 0
-        assert "has storage format 6" in third.output
+        assert "has storage format 7" in third.output
         third.release = None
         third.start()
 

@@ -125,7 +125,7 @@ def test_a_mixed_cluster_serves_all_features_and_its_replicas_agree(tmp_path):
         wait_until(agree_after_a_kill, "most partitions were compared", 3 * WAIT_S)
         upgrade(nodes[2])
         wait_until_healthy(nodes[2])
-        assert json.loads(ringhold(nodes[0], "cluster", "upgrade", "-o", "json").stdout)["feature_level"] == 5
+        assert json.loads(ringhold(nodes[0], "cluster", "upgrade", "-o", "json").stdout)["feature_level"] == 6
         with Client(endpoints, timeout=60) as client:
             use_the_features_together(client, "raised")
         assert ringhold(nodes[0], "scrub", "--all").returncode == 0

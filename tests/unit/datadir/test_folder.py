@@ -237,7 +237,7 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataFolder) -> None:
     path = folder.path / "identity.json"
     document = json.loads(path.read_text())
     assert document["format"] == 3
-    assert folder.pin_level(5).format == 6
-    path.write_text(json.dumps(document | {"format": 7}))
-    with pytest.raises(FolderError, match=r"has storage format 7.*Start it with the newer release"):
+    assert folder.pin_level(6).format == 7
+    path.write_text(json.dumps(document | {"format": 8}))
+    with pytest.raises(FolderError, match=r"has storage format 8.*Start it with the newer release"):
         folder.identity()
