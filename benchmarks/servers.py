@@ -252,10 +252,13 @@ class Cluster(CountingServers):
         files = ["--tls-cert-file", f"{own}.crt", "--tls-key-file", f"{own}.key"]
         return [*command, *files, "--tls-ca-file", str(certificates / "ca.crt")]
 
+    def _joining_ports(self) -> Sequence[int]:
+        return free_ports(2)
+
     def join(self) -> None:
         """Start one more node, which joins the cluster."""
         number = len(self.servers)
-        grpc, http = (f"{HOST}:{port}" for port in free_ports(2))
+        grpc, http = (f"{HOST}:{port}" for port in self._joining_ports())
         command = [*self._command(self.folder, number), "--grpc", grpc, "--http", http, *self._join_options]
         self._commands.append((grpc, [*command, "--seeds", ",".join(self.http)]))
         self.http.append(http)

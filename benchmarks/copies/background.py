@@ -70,10 +70,14 @@ def kill_and_start(cluster: Cluster) -> Cost:
     return Cost(START, time.monotonic() - began, cluster.cpu_s(), cluster.servers[0].peak_resident_bytes())
 
 
+def job_command(job: str, endpoint: str) -> list[str]:
+    return [sys.executable, "-P", "-m", "ringhold", "--endpoints", endpoint, *JOBS[job].split()]
+
+
 def run_job(cluster: Cluster, job: str, progress: Progress) -> Cost:
     """Raises BenchmarkFailed."""
     (node,) = cluster.servers
-    command = [sys.executable, "-P", "-m", "ringhold", "--endpoints", node.address, *JOBS[job].split()]
+    command = job_command(job, node.address)
     output = cluster.folder / f"{job}.out"
     began, cpu_before_s = time.monotonic(), node.cpu_s()
     with output.open("w") as file, subprocess.Popen(command, cwd=cluster.folder, stdout=file, stderr=file) as process:

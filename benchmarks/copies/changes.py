@@ -22,7 +22,8 @@ def name_of(number: int) -> str:
 class Changes:
     """All methods raise BenchmarkFailed if a node ends unasked, and leave time limits to the caller."""
 
-    def __init__(self, cluster: Cluster, client: AsyncClient) -> None:
+    def __init__(self, cluster: Cluster, client: AsyncClient, poll_s: float = POLL_S) -> None:
+        self._poll_s = poll_s
         self._cluster = cluster
         self._admin = client.admin
         self._down: set[int] = set()
@@ -54,6 +55,14 @@ class Changes:
         await self.settle()
         await self._admin.set_maintenance(name_of(STOPPED), on=False)
 
+    async def restart_each(self) -> None:
+        for number in sorted(set(range(len(self._cluster.servers))) - self._down):
+            self._cluster.servers[number].process.terminate()
+            await self._wait_until_ended(number)
+            self._cluster.restart(number)
+            self._down.remove(number)
+            await self.settle()
+
     async def lose_and_heal(self) -> None:
         await self._admin.set_heal_after(HEAL_AFTER_S)
         self._cluster.kill(LOST)
@@ -73,7 +82,7 @@ class Changes:
     async def settle(self) -> None:
         while reason := await self.reason_not_settled():
             self.waiting_for = reason
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(self._poll_s)
         self.waiting_for = ""
 
     async def reason_not_settled(self) -> str:

@@ -39,12 +39,16 @@ def new_run_folder(parent: Path, name: str) -> Path:
     return folder
 
 
+def node_options(dataset: Dataset) -> list[str]:
+    """Except for their memory, partitions and logs, the nodes have the default settings."""
+    options = ["--memory-bytes", str(MEMORY_BYTES), "--partitions", str(dataset.partitions)]
+    return [*options, "--log-level", "info", "--log-format", "json"]
+
+
 def cluster_in(
     folder: Path, dataset: Dataset, source: Path | None = None, environment: Mapping[str, str] | None = None
 ) -> Cluster:
-    """Except for their memory, partitions and logs, the nodes have the default settings."""
-    options = ["--memory-bytes", str(MEMORY_BYTES), "--partitions", str(dataset.partitions)]
-    options += ["--log-level", "info", "--log-format", "json"]
+    options = node_options(dataset)
     return Cluster(folder, dataset.engine, source, nodes=dataset.nodes, options=options, environment=environment)
 
 

@@ -1,0 +1,1 @@
+"""Clusters whose nodes have a CPU limit and a distance between them."""
