@@ -28,7 +28,7 @@ else:  # a type checker that saw `__getattr__` would accept every name
         if name == "__all__" or (name.isidentifier() and name[0] != "_" and not _is_submodule(name)):
             errors = import_module(".api.errors", __name__)
             found = vars(errors).get(name)
-            if isinstance(found, type) and issubclass(found, errors.RingholdError | errors.Reason):
+            if isinstance(found, type) and issubclass(found, errors.RingholdError | errors.Reason | Warning):
                 return found
             client = import_module(".api.client", __name__)
             if name == "__all__" or name in client.__all__:

@@ -120,7 +120,7 @@ class Reason(StrEnum):
     TRANSACTION_INVALID = "TRANSACTION_INVALID"
     """The transaction is empty or too large, or an operation is empty, stale or has a request id; correct it."""
     TRANSACTION_CONFLICT = "TRANSACTION_CONFLICT"
-    """All `runs` of the transaction conflicted with other writes, and nothing was changed; retry, or read less."""
+    """All `runs` conflicted and none committed, but any write outside `txn` ran each time; retry, or read less."""
     CROSS_PARTITION = "CROSS_PARTITION"
     """The keys of a transaction are in several partitions, which is not enabled; run `ringhold cluster upgrade`."""
     DUPLICATE_VALUE = "DUPLICATE_VALUE"
@@ -223,6 +223,10 @@ class Reason(StrEnum):
     """The operation needs a higher feature level, and nothing was applied; run `ringhold cluster upgrade`."""
 
     __hash__ = str.__hash__  # that of Enum is a Python function
+
+
+class RingholdWarning(UserWarning):
+    """The category of the client's warnings about likely mistakes. Deprecated names use DeprecationWarning."""
 
 
 class RingholdError(Exception):
@@ -332,7 +336,7 @@ class ReadOnly(RingholdError):
 
 
 class TransactionConflict(Conflict):
-    """The function of a transaction has met a conflict in each run until its timeout. Nothing was changed."""
+    """A transaction function conflicted in every run, and did not commit. Any write outside `txn` ran each time."""
 
 
 class Compacted(RingholdError):

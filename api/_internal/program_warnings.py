@@ -3,21 +3,23 @@
 import inspect
 import warnings
 
+from ..errors import RingholdWarning
+
 PACKAGE = __name__.partition(".")[0]
 
 
 def warn_program(message: str) -> None:
-    """Issues a UserWarning for the line of the program that has called the client."""
+    """Issues a RingholdWarning for the line of the program that has called the client."""
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
         frame = frame.f_back
         level += 1
-    warnings.warn(message, UserWarning, stacklevel=level)
+    warnings.warn(message, RingholdWarning, stacklevel=level)
 
 
 def warn_after_write(message: str) -> None:
     """Only shows the warning if a filter makes it an error, which would hide the result of the write."""
     try:
         warn_program(message)
-    except UserWarning as warning:
-        warnings.showwarning(warning, UserWarning, PACKAGE, 0)
+    except RingholdWarning as warning:
+        warnings.showwarning(warning, RingholdWarning, PACKAGE, 0)

@@ -1,19 +1,15 @@
 """The function of a blocking transaction may hand its scope to threads."""
 
-import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from inspect import unwrap
 from itertools import count
-from threading import Event, Thread, Timer
+from threading import Event, Thread
 
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.rivals import as_rival
 
-from ringhold import AsyncClient, Client, InvalidRequest
-from ringhold.api.client._core.function_threads import follow_threads
+from ringhold import Client, TransactionConflict
 
 pytestmark = pytest.mark.long
 
@@ -111,67 +107,29 @@ def test_a_query_beside_writes_returns_only_matches(client, pool):
         assert client.with_codec("json").transaction(function) in ([], [{"n": 0}])
 
 
-def in_new_thread(_pool, work, key):
-    thread = Thread(target=work, args=[key])
-    thread.start()
-    thread.join()
-
-
-@pytest.mark.parametrize(
-    "hand_over",
-    [
-        lambda pool, work, key: pool.submit(work, key=key).result(),
-        lambda pool, work, key: list(pool.map(work, [key])),
-        lambda pool, work, key: pool.submit(in_new_thread, pool, work, key).result(),
-        in_new_thread,
-    ],
-)
-def test_a_threads_write_without_txn_happens_once(client, pool, hand_over):
+def test_a_conflict_admits_that_a_threads_write_was_repeated(client, pool):
     def function(txn):
-        txn.set("copy", txn.get("paid").value)
-        hand_over(pool, client.increment, "paid")
+        txn.increment("paid", 1000)
+        pool.submit(client.increment, "paid").result()
 
-    pool.submit(client.set, "paid", "0").result()
-    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
-        client.transaction(function)
-    assert client.get("paid").value == b"1"
-
-
-def test_a_write_in_the_event_loops_executor_happens_once(node, client):
-    async def function(txn):
-        await txn.increment("executor", 10)
-        await asyncio.get_running_loop().run_in_executor(None, client.increment, "executor")
-
-    async def main():
-        async with AsyncClient([node.grpc], timeout=60) as other:
-            await other.transaction(function)
-
-    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
-        asyncio.run(main())
-    assert client.get("executor").value == b"1"
+    with pytest.raises(TransactionConflict, match="outside `txn` ran each time") as caught:
+        client.transaction(function, timeout=2)
+    assert int(client.get("paid").value) == int(caught.value.details["runs"])
 
 
-def test_another_callers_write_on_the_same_worker_causes_a_retry(client):
+def test_a_worker_that_the_function_starts_causes_an_ordinary_retry(client):
     def function(txn):
-        number = pool.submit(txn.increment, "shared", 10).result()
+        number = txn.increment("shared", 10)
         if number == 10:
-            with as_rival():
-                pool.submit(client.increment, "shared").result()
+            worker = Thread(target=client.increment, args=["shared"])
+            worker.start()
+            worker.join()
         return number
 
-    with ThreadPoolExecutor(1) as pool:
-        assert client.transaction(function) == 11
+    assert client.transaction(function) == 11
 
 
-def test_a_timers_write_happens_once_if_a_tracer_has_replaced_its_start(client, monkeypatch):
-    def function(txn):
-        txn.increment("timer", 10)
-        timer = Timer(0, client.increment, ["timer"])
-        timer.start()
-        timer.join()
-
-    monkeypatch.setattr(Timer, "start", unwrap(Thread.start))
-    follow_threads.cache_clear()
-    with pytest.warns(UserWarning, match="writes outside"), pytest.raises(InvalidRequest, match="without txn"):
-        client.transaction(function, timeout=10)
-    assert client.get("timer").value == b"1"
+def test_a_transaction_leaves_the_standard_library_alone(client):
+    client.transaction(lambda txn: txn.set("key", "value"))
+    assert Thread.start.__globals__["__name__"] == "threading"
+    assert ThreadPoolExecutor.submit.__globals__["__name__"] == "concurrent.futures.thread"

@@ -44,7 +44,7 @@ async def test_a_forgotten_await_changes_nothing(name, write):
             write(txn, view)
 
         async def refused():
-            with pytest.raises(TypeError, match=f"has changed nothing.* before the `{name}` of"):
+            with pytest.raises(TypeError, match=f"did not commit.* before the `{name}` of"):
                 await view.transaction(order)
 
         with pytest.warns(RuntimeWarning, match="never awaited"):  # noqa: PT031

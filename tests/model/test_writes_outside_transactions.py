@@ -9,7 +9,18 @@ from model.cluster import client_of
 from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
-from ringhold import Compare, ConditionNotMet, Delete, Get, InvalidRequest, Patch
+from ringhold import (
+    AsyncClient,
+    ClientConfig,
+    Compare,
+    ConditionNotMet,
+    Delete,
+    Get,
+    InvalidRequest,
+    Patch,
+    RingholdWarning,
+    Touch,
+)
 
 WARNING = "writes outside of the transaction"
 PAY = {"coins": -70}
@@ -59,7 +70,7 @@ async def test_a_write_to_a_key_that_was_read_happens_once(write, left):
             await write(wallets)
             await txn.patch("bob", add={"coins": 70})
 
-        with pytest.warns(UserWarning, match=WARNING) as warned, pytest.raises(InvalidRequest, match=r"w/.*repeat"):
+        with pytest.warns(RingholdWarning, match=WARNING) as warned, pytest.raises(InvalidRequest, match=r"w/.*repeat"):
             await wallets.transaction(pay)
         assert {each.filename for each in warned} == {__file__}
         assert await coins(wallets) == [left, 0]
@@ -76,7 +87,7 @@ async def test_a_write_before_the_read_is_not_repeated_after_a_conflict():
             with as_rival():
                 await wallets.set("bob", Wallet(5))
 
-        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="w/ann"):
+        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="w/ann"):
             await wallets.transaction(pay)
         assert await coins(wallets) == [930, 5]
 
@@ -90,7 +101,7 @@ async def test_an_insert_into_a_queried_shard_happens_once(if_absent):
             count = await txn.query(prefix="b/{attic}/").count()
             await client.set(f"b/{{attic}}/{count}", "{}", if_absent=if_absent)
 
-        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="attic"):
+        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="attic"):
             await client.transaction(book)
         assert await client.count(prefix="b/") == 1
 
@@ -108,7 +119,7 @@ async def test_harmless_writes_only_warn_and_the_function_is_rerun():
                 with as_rival():
                     await wallets.set("ann", Wallet(500))
 
-        with pytest.warns(UserWarning, match=WARNING):
+        with pytest.warns(RingholdWarning, match=WARNING):
             await wallets.transaction(pay)
         assert await coins(wallets) == [430, 0]
 
@@ -128,7 +139,7 @@ async def test_writes_whose_conditions_fail_only_warn():
                 with as_rival():
                     await wallets.set("ann", Wallet(500))
 
-        with pytest.warns(UserWarning, match=WARNING):
+        with pytest.warns(RingholdWarning, match=WARNING):
             await wallets.transaction(pay)
         assert await coins(wallets) == [430, 0]
 
@@ -156,7 +167,49 @@ async def test_a_task_that_writes_during_the_commit_is_not_repeated():
                 await wallets.patch("bob", add={"coins": 1})
             tasks.append(asyncio.create_task(wallets.patch("ann", add=PAY)))
 
-        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="without txn"):
+        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="without txn"):
             await wallets.transaction(pay)
         await asyncio.gather(*tasks)
         assert await coins(wallets) == [930, 1]
+
+
+@virtual_time
+async def test_a_touch_never_stops_a_rerun():
+    async with bank() as wallets:
+        client = wallets.client
+
+        async def pay(txn):
+            await txn.patch("ann", add=PAY)
+            await client.touch("w/ann", 600)
+            await client.batch([Touch("w/ann", 600)])
+            await client.transact().then(Touch("w/ann", 600)).commit()
+            if await client.increment("runs") <= 2:
+                with as_rival():
+                    await wallets.set("ann", Wallet(500))
+
+        with pytest.warns(RingholdWarning, match=WARNING):
+            await wallets.transaction(pay)
+        assert await coins(wallets) == [430, 0]
+
+
+@virtual_time
+async def test_a_second_client_gets_no_warning_and_may_cause_one_conflict():
+    async with bank() as wallets:
+        endpoints = wallets.client._sender.core.endpoints
+        async with AsyncClient(endpoints, config=ClientConfig(direct=False)) as second:
+
+            async def conflict_once(txn):
+                await txn.patch("ann", add=PAY)
+                assert await second.count(prefix="w/") == 2
+                if await second.increment("runs") == 1:
+                    await second.patch("w/ann", {"coins": 500})
+
+            async def conflict_always(txn):
+                await txn.patch("ann", add=PAY)
+                await second.query({}, prefix="w/ann", allow_scan=True).patch(add={"coins": 1})
+
+            await wallets.transaction(conflict_once)
+            assert await coins(wallets) == [430, 0]
+            with pytest.raises(InvalidRequest, match="w/ann"):
+                await wallets.transaction(conflict_always)
+            assert await coins(wallets) == [432, 0]

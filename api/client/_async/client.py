@@ -842,6 +842,7 @@ class AsyncClient:
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,
             page_token=page_token,
+            routing=self._sender.core.routing,
             on_long_count=partial(warn_of_moving_records, self._sender),
             on_ordered=partial(explain_order, selection),
             actions=AsyncStoredActions(selection=selection, criteria=criteria, timeout_s=timeout_s),

@@ -9,6 +9,7 @@ from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
+from .._core.routing import Routing
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .iterators import AsyncResults, Item
@@ -40,6 +41,7 @@ class AsyncQuery(AsyncResults[Item]):
         pages: "QueryPages",
         page_token: str | None,
         send: Send,
+        routing: Routing,
         actions: AsyncActions,
         on_long_count: Callable[[], None],
         on_ordered: OnOrdered,
@@ -54,6 +56,7 @@ class AsyncQuery(AsyncResults[Item]):
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
         self._send = send
+        self._routing = routing
         self._actions = actions
         self._on_long_count = on_long_count
         self._on_ordered = on_ordered
@@ -109,7 +112,7 @@ class AsyncQuery(AsyncResults[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        with acting_on_matches(self._request.criteria.prefix, writes=True):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
             deleted = await self._actions.delete()
             if not deleted:
                 await self._end()
@@ -128,7 +131,7 @@ class AsyncQuery(AsyncResults[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        with acting_on_matches(self._request.criteria.prefix, writes=not options.get("dry_run")):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=not options.get("dry_run")):
             return await self._actions.patch(changes, options)
 
     async def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
@@ -147,7 +150,7 @@ class AsyncQuery(AsyncResults[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        with acting_on_matches(self._request.criteria.prefix, writes=True):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
             return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
 
     async def aggregate(
@@ -206,6 +209,7 @@ class AsyncQuery(AsyncResults[Item]):
             pages=self._query_pages.restarted(request),
             page_token=self._page_token,
             send=self._send,
+            routing=self._routing,
             actions=self._actions,
             on_long_count=self._on_long_count,
             on_ordered=self._on_ordered,

@@ -7,6 +7,7 @@ from typing import Self
 from ..._internal.arguments import (
     Duration,
 )
+from ...errors import RingholdWarning
 from ...proto.ringhold.v1.kv_pb2 import (
     TransactRequest,
 )
@@ -36,7 +37,8 @@ class AsyncTransaction:
 
     def __del__(self) -> None:
         if self._operations and not self._was_committed:
-            warnings.warn("a transaction from transact() was never executed: call its commit()", stacklevel=2)
+            message = "a transaction from transact() was never executed: call its commit()"
+            warnings.warn(message, RingholdWarning, stacklevel=2)
 
     def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[float]]) -> Self:
         """`check` gets the operations before a commit, may warn, and returns the seconds that it took."""

@@ -23,7 +23,6 @@ from ...errors import (
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
-from .._core.function_threads import follow_threads
 from .._core.outside_calls import FunctionRun, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
@@ -274,17 +273,17 @@ async def run_transaction(
     """See `AsyncClient.transaction`."""
     if not callable(function):
         raise wrong_type("function", "a function of the transaction", function)
-    follow_threads()
     client = space.client
     routing = sender_of(client).core.routing
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
+    has_conflicted_with_itself = False
     turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}, routing), now_s()
-            run = FunctionRun(reads, routing, outer=current_run())
+            run = FunctionRun(reads, routing, current_run(), has_conflicted_with_itself)
             has_waited = False
             try:
                 with closing(reads), running(run):
@@ -303,6 +302,7 @@ async def run_transaction(
             finally:
                 run.has_ended = True
             run.check_can_rerun()
+            has_conflicted_with_itself = run.has_conflicted_with_itself
             if (now := now_s()) >= deadline:
                 break
             has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn
@@ -315,8 +315,9 @@ async def run_transaction(
     keys = ", ".join(map(format_key, read[:KEYS_SHOWN_MAX])) + ", …" * (len(read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
-        f"the transaction has changed nothing: in each of its {runs} runs within {timeout_s:g} s, "
-        f"another writer was changing a record that it had read or queried ({keys})",
+        f"the transaction did not commit: in each of its {runs} runs within {timeout_s:g} s, "
+        f"another writer was changing a record that it had read or queried ({keys}). "
+        "Any write outside `txn` ran each time",
         {"runs": str(runs)},
     )
 

@@ -50,6 +50,6 @@ async def check_writes_ended(reads: ReadSet) -> None:
         await asyncio.sleep(0)
     name, key = unfinished[0].__name__, reads.called_writes[unfinished[0]]
     raise TypeError(
-        f"the transaction has changed nothing: its function has returned before the `{name}` of {key!r:.100} "
+        f"the transaction did not commit: its function has returned before the `{name}` of {key!r:.100} "
         "had ended. Await each such call, also after another one of a `gather` has failed"
     )

@@ -838,6 +838,7 @@ class Client:
         results: Query[Record] = Query(
             pages=pages,
             page_token=page_token,
+            routing=self._sender.core.routing,
             on_long_count=partial(warn_of_moving_records, self._sender),
             on_ordered=partial(explain_order, selection),
             actions=StoredActions(selection=selection, criteria=criteria, timeout_s=timeout_s),

@@ -10,6 +10,7 @@ from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
+from .._core.routing import Routing
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .iterators import Item, Results
@@ -41,6 +42,7 @@ class Query(Results[Item]):
         pages: "QueryPages",
         page_token: str | None,
         send: Send,
+        routing: Routing,
         actions: Actions,
         on_long_count: Callable[[], None],
         on_ordered: OnOrdered,
@@ -55,6 +57,7 @@ class Query(Results[Item]):
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
         self._send = send
+        self._routing = routing
         self._actions = actions
         self._on_long_count = on_long_count
         self._on_ordered = on_ordered
@@ -110,7 +113,7 @@ class Query(Results[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        with acting_on_matches(self._request.criteria.prefix, writes=True):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
             deleted = self._actions.delete()
             if not deleted:
                 self._end()
@@ -129,7 +132,7 @@ class Query(Results[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        with acting_on_matches(self._request.criteria.prefix, writes=not options.get("dry_run")):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=not options.get("dry_run")):
             return self._actions.patch(changes, options)
 
     def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
@@ -148,7 +151,7 @@ class Query(Results[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        with acting_on_matches(self._request.criteria.prefix, writes=True):
+        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
             return cast("Item | None", self._actions.patch_first(self._request.order_by, changes, options))
 
     def aggregate(
@@ -207,6 +210,7 @@ class Query(Results[Item]):
             pages=self._query_pages.restarted(request),
             page_token=self._page_token,
             send=self._send,
+            routing=self._routing,
             actions=self._actions,
             on_long_count=self._on_long_count,
             on_ordered=self._on_ordered,

@@ -244,9 +244,9 @@ class ClientCore:
     ) -> Call[Any]:
         """A request that involves many nodes, and can be repeated."""
         if isinstance(request, SELECTING_REQUESTS):
-            note_query()
+            note_query(self.routing)
         elif isinstance(request, CHANGING_REQUESTS):
-            note_bulk_request(request)
+            note_bulk_request(self.routing, request)
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
         call = kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
@@ -276,7 +276,7 @@ class ClientCore:
 
     def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
         """The call that fetches one page of a query by a filter."""
-        note_query()
+        note_query(self.routing)
         return _page_call_maker()(self._context, request, timeout_s, accept)
 
     def guarded_query(
@@ -288,7 +288,7 @@ class ClientCore:
         return GuardedQueryCall(context=self._context, query=request, timeout_s=self.call_timeout_s(timeout))
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
-        note_query()
+        note_query(self.routing)
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:

@@ -129,11 +129,19 @@ class ClientConfig:
     If false, a node always does this, which saves CPU and connections in the client but costs CPU in the cluster.
     """
 
+    diagnostics: bool | None = None
+    """Whether to sample stored records after an empty or odd result, and warn of mistakes such as a misspelled field.
+
+    This costs extra requests. By default, it is on only in `Client.local` and the command line.
+    """
+
     def __post_init__(self) -> None:
         """Raises TypeError for a value of the wrong type and InvalidRequest for a negative one."""
         for each in fields(self):
             value = getattr(self, each.name)
-            if each.type is bool:
+            if value is None and each.default is None:
+                continue
+            if each.type in (bool, bool | None):
                 check_bool(each.name, value)
             elif each.type is int:
                 check_int(each.name, value)

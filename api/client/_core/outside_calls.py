@@ -13,8 +13,8 @@ from ..._internal.arguments import to_bytes
 from ..._internal.keys import prefix_end
 from ..._internal.wire.transactions import written_and_read_keys
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TransactRequest
-from ..operations import Mutation, Operation
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest
+from ..operations import Mutation, Operation, Touch
 from .calls import Call, Effect, Event, Fail, Finish
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ QUERY_OUTSIDE = (
 WRITE_OUTSIDE = (
     "this call writes outside of the transaction whose function makes it, so it writes again each time the function "
     "is rerun, and is not rolled back if the transaction fails: use txn.set, txn.patch, txn.increment or txn.delete, "
-    "or move the call out of the function"
+    "or move the call out of the function. To write outside on purpose, use a second client"
 )
 
 
@@ -43,7 +43,19 @@ KeyRange: TypeAlias = tuple[bytes, bytes | None]
 class OutsideWrite:
     """The keys that one call may have changed. Until its outcome is known, these are all that it writes."""
 
+    routing: "Routing"
+    """Identifies the client that made the call."""
     keys: list[bytes]
+    key_range: KeyRange | None = None
+    """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
+
+    def conflicting_key(self, reads: "ReadSet") -> bytes | None:
+        written = self.keys
+        if self.key_range is not None:
+            start, end = self.key_range
+            candidates = [start, *reads.seen_keys]  # `start` may be in a queried shard
+            written = [key for key in candidates if start <= key and (end is None or key < end)]
+        return next(filter(reads.depends_on, written), None)
 
 
 @dataclass(slots=True)
@@ -53,26 +65,30 @@ class FunctionRun:
     reads: "ReadSet"
     routing: "Routing"
     outer: "FunctionRun | None"
+    has_conflicted_with_itself: bool
+    """Whether this run or an earlier one has changed what it read through a second client."""
     writes: list[OutsideWrite] = field(default_factory=list)
-    ranges: list[KeyRange] = field(default_factory=list)
-    """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
     has_ended: bool = False
-    """Set after the commit. Until then, a task or thread that the function has left running can make it conflict."""
+    """Set after the commit. Until then, a task that the function has left running can make it conflict."""
 
     def check_can_rerun(self) -> None:
-        """A function that conflicts with its own write would repeat the write in every rerun."""
-        written = [key for write in self.writes for key in write.keys]
-        for start, end in self.ranges:
-            candidates = [start, *self.reads.seen_keys]  # `start` may be in a queried shard
-            written += [key for key in candidates if start <= key and (end is None or key < end)]
-        key = next(filter(self.reads.depends_on, written), None)
-        if key is not None:
-            raise InvalidRequest(
-                Reason.TRANSACTION_INVALID,
-                f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
-                "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through txn "
-                "were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
-            )
+        """Raises InvalidRequest if the function would conflict with its own write, and repeat it, in every run.
+
+        A second client may cause one conflict, because that is how applications test their retries.
+        """
+        is_repeated = self.has_conflicted_with_itself
+        for write in self.writes:
+            key = write.conflicting_key(self.reads)
+            if key is None or write.routing.cluster_id != self.routing.cluster_id:
+                continue
+            if is_repeated or write.routing is self.routing:
+                raise InvalidRequest(
+                    Reason.TRANSACTION_INVALID,
+                    f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
+                    "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through "
+                    "txn were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
+                )
+            self.has_conflicted_with_itself = True
 
 
 _RUNNING: ContextVar[FunctionRun | None] = ContextVar("ringhold_transaction", default=None)
@@ -90,32 +106,37 @@ def running(run: FunctionRun | None) -> Iterator[None]:
 
 def current_run() -> FunctionRun | None:
     run = _RUNNING.get()
-    # A task or thread that the function has started keeps its context after the run.
+    # A task that the function has started keeps its context after the run.
     return None if run is None or run.has_ended else run
 
 
-def warn(message: str) -> None:
-    from ..._internal.program_warnings import warn_program  # an application without warnings starts faster
-
-    warn_program(message)
-
-
-def note_query() -> None:
-    if current_run() is not None:
-        warn(QUERY_OUTSIDE)
-
-
-def note_write(routing: "Routing", keys: list[bytes], *, only_creates: bool = False) -> OutsideWrite:
-    write, run = OutsideWrite(keys), current_run()
-    if keys:
-        warn(WRITE_OUTSIDE)
+def enclosing_runs() -> Iterator[FunctionRun]:
+    run = current_run()
     while run is not None:
-        # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
-        is_harmless = only_creates and not any(map(run.reads.depends_on, keys))
-        # A client that has not connected yet doesn't know its cluster, which may be the same one.
-        if not is_harmless and routing.cluster_id in ("", run.routing.cluster_id):
-            run.writes.append(write)
+        yield run
         run = run.outer
+
+
+def warn_if_own_client(routing: "Routing", message: str) -> None:
+    """A second client is the way to make a call outside a transaction on purpose."""
+    if any(run.routing is routing for run in enclosing_runs()):
+        from ..._internal.program_warnings import warn_program  # an application without warnings starts faster
+
+        warn_program(message)
+
+
+def note_query(routing: "Routing") -> None:
+    if current_run() is not None:
+        warn_if_own_client(routing, QUERY_OUTSIDE)
+
+
+def note_write(write: OutsideWrite, *, only_creates: bool = False) -> OutsideWrite:
+    if write.keys or write.key_range:
+        warn_if_own_client(write.routing, WRITE_OUTSIDE)
+    for run in enclosing_runs():
+        # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
+        if not only_creates or write.conflicting_key(run.reads) is not None:
+            run.writes.append(write)
     return write
 
 
@@ -127,11 +148,15 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
     """Returns the call of a mutation or a transaction. Inside a transaction function, notes what it changes."""
     if current_run() is None:
         return call
+    if isinstance(request, TouchRequest):  # it keeps the record's version, so it causes no conflict
+        warn_if_own_client(routing, WRITE_OUTSIDE)
+        return call
     if isinstance(request, TransactRequest):
-        write = note_write(routing, written_and_read_keys([*request.then, *request.otherwise])[0])
+        keys, _ = written_and_read_keys([*request.then, *request.otherwise])
+        write = note_write(OutsideWrite(routing, keys))
     else:
         only_creates = request.condition.absent or request.condition.wrapped.absent
-        write = note_write(routing, [request.key], only_creates=only_creates)
+        write = note_write(OutsideWrite(routing, [request.key]), only_creates=only_creates)
     handle = call.handle
 
     def handle_and_note(event: Event, now: float) -> Effect[Any]:
@@ -139,7 +164,8 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
         if isinstance(effect, Fail) and is_refusal(effect.error):
             write.keys = []
         elif isinstance(effect, Finish) and isinstance(request, TransactRequest):
-            write.keys, _ = written_and_read_keys(request.then if effect.result.succeeded else request.otherwise)
+            branch = request.then if effect.result.succeeded else request.otherwise
+            write.keys, _ = written_and_read_keys(each for each in branch if not each.HasField("touch"))
         return effect
 
     # Only this rare call pays for the hook, and it keeps its class, by which the client routes and traces it.
@@ -148,32 +174,24 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
 
 
 def note_batch(routing: "Routing", operations: Sequence[Operation]) -> OutsideWrite | None:
-    return None if current_run() is None else note_write(routing, mutated_keys(operations))
+    return None if current_run() is None else note_write(OutsideWrite(routing, mutated_keys(operations)))
 
 
 def note_batch_results(write: OutsideWrite, operations: Sequence[Operation], results: Sequence[object]) -> None:
-    write.keys = mutated_keys(each for each, result in zip(operations, results, strict=True) if not is_refusal(result))
+    applied = [each for each, result in zip(operations, results, strict=True) if not is_refusal(result)]
+    write.keys = mutated_keys(each for each in applied if not isinstance(each, Touch))
 
 
 def mutated_keys(operations: Iterable[Operation]) -> list[bytes]:
     return [to_bytes("key", each.key) for each in operations if isinstance(each, Mutation)]
 
 
-def note_bulk_write(keys: KeyRange) -> None:
-    run = current_run()
-    if run is not None:
-        warn(WRITE_OUTSIDE)
-    while run is not None:
-        run.ranges.append(keys)
-        run = run.outer
-
-
-def note_bulk_request(request: Any) -> None:
+def note_bulk_request(routing: "Routing", request: Any) -> None:
     """For a request that deletes or patches all records that it selects."""
     if getattr(request, "dry_run", False):
-        note_query()
+        note_query(routing)
     else:
-        note_bulk_write(selected_range(request))
+        note_write(OutsideWrite(routing, [], selected_range(request)))
 
 
 def selected_range(request: Any) -> KeyRange:
@@ -191,10 +209,10 @@ def range_of(prefix: bytes) -> KeyRange:
     return prefix, prefix_end(prefix) or None
 
 
-def acting_on_matches(prefix: bytes, *, writes: bool) -> AbstractContextManager[None]:
+def acting_on_matches(routing: "Routing", prefix: bytes, *, writes: bool) -> AbstractContextManager[None]:
     """Warns once for the whole action, instead of once for each request that it makes."""
     if writes:
-        note_bulk_write(range_of(prefix))
+        note_write(OutsideWrite(routing, [], range_of(prefix)))
     else:
-        note_query()
+        note_query(routing)
     return running(None)
