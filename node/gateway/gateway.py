@@ -461,6 +461,7 @@ class Gateway:
         if topology.feature_level < TRANSACTIONS_LEVEL:
             raise cross_partition(keys[0], other_key, topology.partitions)
         plan = plan_transaction(command, keys, lists, topology.partitions)
+        plan.prepares_home = self.local_claims.expects_claims(plan.home, transaction)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline)
         return outcome, header_of(partition, topology, log_time_ms)
 

@@ -15,11 +15,13 @@ from ...statemachine.encoding import READS_TOO_LARGE, encode_effect
 from ...statemachine.operations import (
     CHECK,
     CONDITIONAL,
+    OPCODES,
     PATCH_KINDS,
     READING_KINDS,
     Command,
     Condition,
     ConditionKind,
+    Operand,
     Operation,
     compares_ranges,
     encode_transaction,
@@ -78,7 +80,7 @@ class CommitPlan:
     has_lost: bool = False
     """Whether a read has shown that one of the conditions fails, or a decision that the ranges have changed."""
     prepares_home: bool = False
-    """Whether the home must report like the others, because a transaction gains unique entries there."""
+    """Whether the home must report like the others, because a transaction gains unique entries, or probably does."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
     """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
     is_shared: bool = False
@@ -149,6 +151,19 @@ def optimistic_conditions(transaction: Sequence[Operation]) -> list[tuple[bytes,
     checks = [(key, split_operation(kind, rest)[0]) for kind, key, rest in when if kind == CHECK | CONDITIONAL]
     conditions = [(key, condition) for key, condition in checks if condition is not None]
     return conditions if not otherwise and any(each.kind is ConditionKind.VERSION for _, each in conditions) else []
+
+
+def inserted_keys(transaction: Sequence[Operation]) -> set[bytes]:
+    """The keys that a transaction sets, except those whose records a condition requires to exist."""
+    written: set[bytes] = set()
+    existing: set[bytes] = set()
+    for kind, key, rest in transaction:
+        if OPCODES[kind & ~CONDITIONAL].operand is Operand.CONTENT:
+            written.add(key)
+        condition = split_operation(kind, rest)[0]
+        if condition is not None and not condition.is_met(0):
+            existing.add(key)
+    return written - existing
 
 
 def plan_loss(plan: CommitPlan) -> CommitPlan:
