@@ -1,6 +1,7 @@
 """The types of `--type`: what a cell of a CSV file becomes in JSON. A cell that could mean two things is an error."""
 
 import re
+from collections.abc import Iterable
 from datetime import datetime, time
 from typing import NamedTuple, Self
 from zoneinfo import ZoneInfo
@@ -24,6 +25,12 @@ second. So it reads 1701011200000 as a day in 1701, 2026-02-01-05:00 as five o'c
 
 JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]++)?")
 COMMA_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+|[1-9][0-9]{0,2}(?:[.\s'][0-9]{3})++)(?:,[0-9]++)?(?:[eE][-+]?[0-9]++)?")
+GROUPED_NUMBER = re.compile(
+    r"-?[1-9](?:[0-9]{0,2}([, '\u2019\xa0\u202f])[0-9]{3}(?:\1[0-9]{3})*+|[0-9]?(?:,[0-9]{2})+,[0-9]{3})(?:\.[0-9]++)?"
+)
+"""A number with thousands separators and an optional decimal point: 1,234.5, 1'234.5, or India's 1,23,456."""
+
+AMBIGUOUS_COMMA = re.compile(r"-?[1-9][0-9]{0,2},[0-9]{3}")
 BOOLS = {"true": True, "false": False, "1": True, "0": False}
 
 
@@ -69,16 +76,37 @@ def pattern_problem(kind: str, pattern: str) -> str:
     return ""
 
 
-def number_text(text: str, decimal_comma: bool) -> str:
-    """The number in JSON, with all the digits of the cell.
+def commas_separate_thousands(cells: Iterable[str]) -> bool:
+    """Whether some cell of a column proves that its commas separate thousands, and none contradicts it.
 
-    >>> number_text("1.234,50", decimal_comma=True)
-    '1234.50'
+    >>> [commas_separate_thousands(["66,740", *more]) for more in ([], ["1,234.5"], ["1,234.5", "1,5"])]
+    [False, True, False]
     """
-    if decimal_comma:
+    clear = [text for text in cells if "," in text and not AMBIGUOUS_COMMA.fullmatch(text)]
+    return any(map(GROUPED_NUMBER.fullmatch, clear)) and not any(map(COMMA_NUMBER.fullmatch, clear))
+
+
+def without_separators(text: str, decimal_mark: str | None) -> str:
+    """Removes the thousands separators from a GROUPED_NUMBER. Raises UnfitCell if that would be a guess."""
+    plain = re.sub(r"[^-.0-9]", "", text)
+    if decimal_mark is None and AMBIGUOUS_COMMA.fullmatch(text):
+        fraction = text.replace(",", ".")
+        raise UnfitCell(f"is ambiguous; for {plain} add --decimal-point, and for {fraction} add --decimal-comma")
+    return plain
+
+
+def number_text(text: str, decimal_mark: str | None) -> str:
+    """The number in JSON, with all the digits of the cell. `decimal_mark` is None if it is unknown.
+
+    >>> number_text("1.234,50", ","), number_text("1,234.50", None)
+    ('1234.50', '1234.50')
+    """
+    if decimal_mark == ",":
         if not COMMA_NUMBER.fullmatch(text):
             raise UnfitCell("is not a number such as -1.234,5")
         text = re.sub(r"[.\s']", "", text).replace(",", ".")
+    elif GROUPED_NUMBER.fullmatch(text):
+        text = without_separators(text, decimal_mark)
     elif not JSON_NUMBER.fullmatch(text):
         advice = "; if its comma is a decimal one, add --decimal-comma" if COMMA_NUMBER.fullmatch(text) else ""
         raise UnfitCell(f"is not a number such as -1234.5{advice}")

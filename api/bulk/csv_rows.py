@@ -68,7 +68,8 @@ class CsvTable:
 
     def rows(self) -> Iterator[Row | BadRow]:
         """Raises RowError if the file has no header with the required fields."""
-        csv.field_size_limit(LINE_CHARACTERS_MAX)
+        # The limit is global, and the application may need a higher one. CsvLines enforces ours.
+        csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
         required = self._layout.required_columns
         width_min = 0 if required else self._header_width_min()
         header = find_header(self._leading_rows(), required, self._warnings, width_min)

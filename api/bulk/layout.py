@@ -48,7 +48,7 @@ class FileLayout:
     With `keys`, the value of each record is its row as JSON, and its key is `prefix` and these fields, joined with `/`.
     With `number_rows`, the key is `prefix` and the number of the row, and no record with another value is replaced.
     Each of the `indexes` is `FIELD` or `FIELD:TYPE`. A field may be a dotted path. `trim` removes spaces around cells,
-    `decimal_comma` reads numbers as 1.234,5, and `time_zone` is for datetimes that have none.
+    `decimal_comma` reads numbers as 1.234,5 and `decimal_point` as 1,234.5. `time_zone` is for naive datetimes.
 
     Cells of CSV are text, unless `types` has `COLUMN:TYPE` or `COLUMN:TYPE:FORMAT` for their column, or `infer_types`
     finds numbers or booleans in it. Cells that equal one of the `nulls` are null.
@@ -70,6 +70,7 @@ class FileLayout:
     infer_types: bool = False
     nulls: Sequence[str] = ()
     number_rows: bool = False
+    decimal_point: bool = False
 
     def checked(self, file: str) -> Self:
         """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
@@ -78,6 +79,8 @@ class FileLayout:
             raise InvalidOptions("`keys` and `indexes` are lists of fields, and `prefix` is bytes")
         types, nulls = self._checked_types(form)
         self._check_keys(form)
+        if self.decimal_comma and self.decimal_point:
+            raise InvalidOptions("give either --decimal-comma or --decimal-point")
         if self.quotes and form is not Format.CSV:
             raise InvalidOptions("--quotes is for CSV files")
         if self.sheet is not None and form is not Format.XLSX:
@@ -105,6 +108,7 @@ class FileLayout:
             "--prefix": self.prefix,
             "--trim": self.trim,
             "--decimal-comma": self.decimal_comma,
+            "--decimal-point": self.decimal_point,
             "--time-zone": self.time_zone,
             "a workbook": form is Format.XLSX,
         }
@@ -135,7 +139,8 @@ class FileLayout:
     @property
     def checkpoint_text(self) -> str:
         """Identifies a checked layout. Without types it is the text that the checkpoints of 0.2.0 have."""
-        text = repr(self).replace(", number_rows=False)", ")")
+        text = repr(self).replace(", decimal_point=False)", ")")
+        text = text.replace(", number_rows=False)", ")")
         return text.replace(", types=(), infer_types=False, nulls=())", ")")
 
     @property

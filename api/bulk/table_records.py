@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 from .._internal.documents.json_forms import TypeName, parse_index_value
 from .._internal.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
-from .cell_types import MISREAD_AS_ISO
+from .cell_types import GROUPED_NUMBER, MISREAD_AS_ISO, UnfitCell, without_separators
 from .formats import Format
 from .layout import FileLayout, IndexedField
 from .row_numbers import numbered_key
@@ -129,7 +129,7 @@ class TableRecords:
                     f"the numbers in {path!r} are indexed as text, in which 100 is before 25; for ranges use "
                     f"--index {path}:number, otherwise {path}:text"
                 )
-            elif index.ambiguous_number and not index.has_fractions:
+            elif index.ambiguous_number and not index.has_fractions and not self.columns.decimal_mark(path):
                 text = (
                     f"in {path!r}, {index.ambiguous_number} is indexed as a fraction; if its point separates "
                     "thousands, add --decimal-comma"
@@ -237,6 +237,11 @@ class TableRecords:
                 problem = f"{quoted_names([text])} is not a number with a decimal comma, such as 1.234,5"
                 raise RowError(f"can't index {index.field.path!r}: {problem}")
             return re.sub(r"[.\s']", "", text).replace(",", ".")
+        if GROUPED_NUMBER.fullmatch(text):
+            try:
+                return without_separators(text, self.columns.decimal_mark(index.field.path))
+            except UnfitCell as error:
+                raise RowError(f"can't index {index.field.path!r}: {quoted_names([text])} {error}") from error
         if self._is_sheet and not index.has_fractions and "." in text:
             index.has_fractions = not THOUSANDS_OR_FRACTION.fullmatch(text)
             index.ambiguous_number = index.ambiguous_number or text

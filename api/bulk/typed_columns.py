@@ -10,7 +10,17 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from .._internal.documents.json_forms import TypeName
-from .cell_types import ColumnType, UnfitCell, bool_of, date_text, datetime_text, number_text
+from .cell_types import (
+    AMBIGUOUS_COMMA,
+    GROUPED_NUMBER,
+    ColumnType,
+    UnfitCell,
+    bool_of,
+    commas_separate_thousands,
+    date_text,
+    datetime_text,
+    number_text,
+)
 from .formats import Format
 from .layout import TEXT, FileLayout, IndexedField
 from .rows import BadRow, ImportWarnings, Row, RowError, quoted_names
@@ -38,6 +48,7 @@ class TypedColumns:
         self._warnings = warnings
         self._types = {each.column: each for each in map(ColumnType.parse, layout.types)}
         self._inferred: set[str] = set()
+        self._with_thousands_commas: set[str] = set()
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
@@ -62,6 +73,12 @@ class TypedColumns:
                     fields[name] = stored[name]
         return Row(row.line, fields, msgspec.json.encode(stored))
 
+    def decimal_mark(self, name: str) -> str | None:
+        """Returns the decimal mark of a column, or None if neither an option nor its first rows determine it."""
+        if self._layout.decimal_comma:
+            return ","
+        return "." if self._layout.decimal_point or name in self._with_thousands_commas else None
+
     def _is_null(self, cell: str) -> bool:
         return cell in self._layout.nulls or cell.strip() in self._layout.nulls
 
@@ -71,7 +88,7 @@ class TypedColumns:
             if name in self._inferred and self._kind_of(text) != kind:
                 raise UnfitCell(f"is not a plain {kind} as in the first rows; add --type {name}:text or --null")
             if kind == TypeName.NUMBER:
-                return msgspec.Raw(number_text(text, self._layout.decimal_comma))
+                return msgspec.Raw(number_text(text, self.decimal_mark(name)))
             if kind == TypeName.BOOL:
                 return bool_of(text)
             return date_text(text, pattern) if kind == TypeName.DATE else datetime_text(text, pattern, self._zone)
@@ -79,17 +96,37 @@ class TypedColumns:
             raise RowError(f"column {name!r}: {quoted_names([text])} {error}") from error
 
     def _first_rows(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
-        """Rows are held back only to infer types, so that other imports from a pipe store each row when it comes."""
+        """Rows are held back only if their values depend on later rows, so that a pipe's rows are stored promptly."""
         sample: list[Row | BadRow] = []
+        held: list[Row | BadRow] = []
         size = 0
+        numbers = self._number_columns()
         for row in rows:
             sample.append(row)
-            if not self._layout.infer_types:
+            if held or self._layout.infer_types or self._is_ambiguous(row, numbers):
+                held.append(row)
+            else:
                 yield row
             size += len(row.value) if isinstance(row, Row) else 0
             if len(sample) == SAMPLE_ROWS_MAX or size > SAMPLE_BYTES_MAX:
                 break
         columns = self._cells_by_column([row for row in sample if isinstance(row, Row)])
+        self._with_thousands_commas = {name for name, cells in columns.items() if commas_separate_thousands(cells)}
+        self._infer_or_warn(columns)
+        yield from held
+
+    def _number_columns(self) -> set[str]:
+        typed = {name for name, column in self._types.items() if column.kind == TypeName.NUMBER}
+        indexed = map(IndexedField.parse, self._layout.indexes)
+        return typed | {field.path for field in indexed if field.kind is TypeName.NUMBER}
+
+    def _is_ambiguous(self, row: Row | BadRow, names: set[str]) -> bool:
+        if isinstance(row, BadRow):
+            return False
+        cells = [row.fields.get(name, "") for name in names if self.decimal_mark(name) is None]
+        return any(AMBIGUOUS_COMMA.fullmatch(cell.strip()) for cell in cells)
+
+    def _infer_or_warn(self, columns: dict[str, Cells]) -> None:
         kinds = {name: self._suggested(cells) for name, cells in columns.items() if name not in self._types}
         found = {name: kind for name, kind in kinds.items() if kind != TEXT}
         if self._layout.infer_types:
@@ -97,7 +134,6 @@ class TypedColumns:
             self._inferred = set(found)
             for name, cells in columns.items():
                 self._warnings.note(f"column {quoted_names([name])}: {self._description(name, cells)}")
-            yield from sample
             return
         named = {*self._layout.keys, *(IndexedField.parse(argument).path for argument in self._layout.indexes)}
         if numeric := [name for name, kind in found.items() if kind == TypeName.NUMBER and name not in named]:
@@ -119,6 +155,8 @@ class TypedColumns:
         kind = self._kind_of(next(iter(cells), ""))
         if kind == TEXT or any(self._kind_of(text) != kind for text in cells):
             return TEXT
+        if self._layout.decimal_point:
+            return kind
         fractions = [text for text in cells if "." in text]
         return TEXT if fractions and all(map(MAYBE_THOUSANDS.fullmatch, fractions)) else kind
 
@@ -146,11 +184,13 @@ class TypedColumns:
         if not any(map(str.isdigit, text)):
             return f"is no {kind}; if it stands for a missing value, give it to --null"
         try:
-            number_text(text, self._layout.decimal_comma)
+            number_text(text, self.decimal_mark(name))
         except UnfitCell as error:
             return str(error)
         if self._layout.decimal_comma and "." in text:
             return f"has a dot, which is taken for a separator of thousands only with {as_number}"
+        if GROUPED_NUMBER.fullmatch(text):
+            return f"has thousands separators, which are read only with {as_number}"
         return f"may be a code; if it is a number, add {as_number}"
 
     def _kind_of(self, text: str) -> str:

@@ -55,6 +55,7 @@ class TableOptions(NamedTuple):
     ] = None
     sheet: Annotated[str | None, table_option("--sheet NAME", "The sheet of a workbook.")] = None
     decimal_comma: Annotated[bool, table_option("--decimal-comma", "Numbers are written as 1.234,5.")] = False
+    decimal_point: Annotated[bool, table_option("--decimal-point", "Numbers are written as 1,234.5.")] = False
     time_zone: Annotated[str | None, table_option("--time-zone NAME", "The zone of datetimes that have none.")] = None
     types: Annotated[
         list[str] | None,

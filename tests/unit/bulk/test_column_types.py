@@ -1,5 +1,6 @@
 """Column types of CSV files: a cell is stored as what it means, or its row is invalid."""
 
+import csv
 import io
 
 import pytest
@@ -23,6 +24,10 @@ def read(text, encoding="utf-8", **options):
     [
         ("number", "0.10000000000000000001", "0.10000000000000000001"),
         ("number", " 9.90 ", "9.90"),
+        ("number", "1,234.50", "1234.50"),
+        ("number", "-1,234,567", "-1234567"),
+        ("number", "1'234.5", "1234.5"),
+        ("number", "12,34,567", "1234567"),
         ("number", "1e5", "1e5"),
         ("number", "", "null"),
         ("text", "NULL", "null"),
@@ -41,6 +46,7 @@ def test_a_cell_is_stored_with_its_type(kind, cell, stored, encoding):
     ("kind", "cell"),
     [
         *(("number", cell) for cell in ("1,5", "1,000", "NaN", "1_000", "\u0661", "007", "1e99999999999999999999")),
+        *(("number", cell) for cell in ("1,23.5", "0,123", "1234,567.5", "1 234,567", "1,234,")),
         ("bool", "maybe"),
         ("date", "01/02/2026"),
         ("date", "2026-02-01 09:30"),
@@ -116,7 +122,7 @@ def test_only_types_change_the_text_of_a_checkpoint():
         "FileLayout(form=<Format.CSV: 'csv'>, keys=['id'], indexes=[], encoding=None, prefix=b'', trim=False, "
         "quotes=None, sheet=None, decimal_comma=False, time_zone=None)"
     )
-    for options in ({"types": ["x:bool"]}, {"infer_types": True}, {"nulls": [""]}):
+    for options in ({"types": ["x:bool"]}, {"infer_types": True}, {"nulls": [""]}, {"decimal_point": True}):
         assert FileLayout(keys=["id"], **options).checked("table.csv").checkpoint_text != plain
 
 
@@ -145,3 +151,40 @@ def test_inference_tells_that_it_takes_no_separator_of_thousands():
     layout = FileLayout(keys=["id"], infer_types=True, decimal_comma=True).checked("table.csv")
     list(records_of(io.BytesIO(b"id;x\na;1.234,50\n"), layout, ImportWarnings(print, notes.append)))
     assert notes[1].endswith("separator of thousands only with --type x:number")
+
+
+@pytest.mark.parametrize("option", ["types", "indexes"])
+@pytest.mark.parametrize(
+    ("later", "options", "meant"),
+    [
+        ("b;1,234.50", {}, "66740"),
+        ("", {"decimal_point": True}, "66740"),
+        ("", {"decimal_comma": True}, "66.740"),
+        ("b;5", {}, None),
+        ("b;1,234.50\nc;1,5", {}, None),
+    ],
+)
+def test_an_ambiguous_comma_needs_an_option_or_proof_from_its_column(option, later, options, meant):
+    as_number = {option: ["x:number"]}
+    rows, _ = read(f"id;x\nz;1\na;66,740\n{later}", **as_number, **options)
+    assert [row.line for row in rows] == list(range(2, 4 + len(later.split())))
+    if meant is None:
+        assert rows[1].problem.endswith("for 66740 add --decimal-point, and for 66.740 add --decimal-comma")
+    else:
+        [plain], _ = read(f"id;x\na;{meant}\n", **as_number)
+        assert rows[1].indexes == plain.indexes
+        assert option == "indexes" or rows[1].value == plain.value
+
+
+def test_there_is_only_one_decimal_mark():
+    with pytest.raises(InvalidOptions, match="either"):
+        read("id\n", decimal_comma=True, decimal_point=True)
+
+
+def test_the_field_limit_of_the_application_is_never_lowered():
+    original = csv.field_size_limit(2**31 - 1)
+    try:
+        read("id\na\n")
+        assert csv.field_size_limit() == 2**31 - 1
+    finally:
+        csv.field_size_limit(original)
