@@ -41,15 +41,19 @@ class LegacyService:
         self, request: legacy_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> legacy_pb2.GetByIndexResponse:
         """All keys in one answer, because the contract has no pages. Raises InvalidRequest if they are too large."""
-        query = kv_pb2.GetByIndexRequest(index=request.index, equals=request.value, limit=PAGE_ITEMS)
-        answer, size = legacy_pb2.GetByIndexResponse(), 0
+        # The contract has no types, so "36" also means the number. Explicit entries are never inferred.
+        query = kv_pb2.GetByIndexRequest(index=request.index, equals=request.value, infer_types=True, limit=PAGE_ITEMS)
+        keys: dict[bytes, None] = {}  # unlike a set, it keeps the sorted runs, which are quick to merge
+        size = 0
         while True:
             page = await self._gateway.get_by_index(query, deadline, user)
-            size += sum(len(match.key) for match in page.matches)
+            new_keys = {match.key: None for match in page.matches if match.key not in keys}
+            size += sum(map(len, new_keys))
             if size > ANSWER_BYTES_MAX:
                 message = "the keys do not fit into one answer; ringhold.v1.KV.GetByIndex returns them in pages"
                 raise error_for(Reason.ANSWER_TOO_LARGE, message, {"size": str(size), "limit": str(ANSWER_BYTES_MAX)})
-            answer.keys.extend(match.key for match in page.matches)
+            keys |= new_keys
             if not page.next_page_token:
-                return answer
+                # Pages are ordered by index value first, and a record can match as a string and as a number.
+                return legacy_pb2.GetByIndexResponse(keys=sorted(keys))
             query.page_token = page.next_page_token

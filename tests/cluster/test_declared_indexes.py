@@ -112,3 +112,21 @@ async def test_both_clients_merge_the_shares_of_the_leaders(shared_three, monkey
         while sum(map(bool, merged)) < 4:
             assert [each async for each in other.find("shares", "x", descending=True, page_size=40)] == expected
             assert await other.count_matches("shares", "x") == 150
+
+
+def test_the_original_service_finds_numbers_and_booleans(shared_three):
+    """It returns each key once and in order, whichever type matches. Explicit entries match only their exact bytes."""
+    with Client(shared_three[0].grpc, timeout=30) as client, grpc.insecure_channel(shared_three[1].grpc) as channel:
+        service = DistributedStorageEngineStub(channel)
+
+        def keys(index, value):
+            return service.GetByIndex(legacy_pb2.GetByIndexRequest(index=index, value=value)).keys
+
+        client.create_index("untyped", prefix="untyped/", fields=["a"])
+        records = client.namespace("untyped/").with_codec("json")
+        for key, value in {"1": 36, "2": "36", "3": [36, "36"], "4": True, "5": "36.0"}.items():
+            records.set(key, {"a": value}, {"untyped_explicit": value})
+        assert keys("untyped", b"36") == [b"untyped/1", b"untyped/2", b"untyped/3"]
+        assert keys("untyped", b"true") == [b"untyped/4"]
+        assert keys("untyped_explicit", b"36") == [b"untyped/2", b"untyped/3"]
+        assert keys("untyped_explicit", b"true") == keys("untyped", b"\xff\x00") == []
