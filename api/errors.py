@@ -4,9 +4,9 @@ Each error has a `reason`, which programs can rely on. The tables below map it t
 See docs/reference/errors.md.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import IntEnum, StrEnum
-from typing import ClassVar, Self
+from typing import Any, ClassVar
 
 from ._internal import deprecated
 
@@ -137,6 +137,8 @@ class Reason(StrEnum):
     """The patch does not fit the stored value, or makes it too large, and nothing was changed; see the message."""
     PARTLY_PATCHED = "PARTLY_PATCHED"
     """`patch_matches` has stopped early, or could not patch some records; resume it, or patch them by key."""
+    BATCH_FAILED = "BATCH_FAILED"
+    """Operations of a batch with `raise_on_error` failed, and the others were applied; see the error's `results`."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The request's patches exceed a partition's limit, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
@@ -246,7 +248,7 @@ class RingholdError(Exception):
     def __str__(self) -> str:
         return self.message
 
-    def __reduce__(self) -> tuple[type[Self], tuple[str, str, dict[str, str]]]:
+    def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.reason, self.message, self.details)
 
 
@@ -431,6 +433,23 @@ class PartlyPatched(RingholdError):
         return self.details.get("resume_token") or None
 
 
+class BatchFailed(RingholdError):
+    """Operations of a batch with `raise_on_error=True` failed. The others were applied, and are not rolled back."""
+
+    code = Code.FAILED_PRECONDITION
+
+    results: Sequence[Any] = ()
+    """The result or error of every operation, in the order of the batch."""
+
+    @property
+    def errors(self) -> dict[int, RingholdError]:
+        """The errors by position in the batch. An operation with an InDoubt error may have been applied."""
+        return {position: each for position, each in enumerate(self.results) if isinstance(each, RingholdError)}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return *super().__reduce__(), {"results": self.results}
+
+
 class Overloaded(RingholdError):
     """A node has reached a limit of load or space. Nothing was applied. Retry after `details["retry_after_ms"]`."""
 
@@ -571,6 +590,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.PATCH_INVALID: InvalidRequest,
     Reason.RECORD_NOT_PATCHABLE: Conflict,
     Reason.PARTLY_PATCHED: PartlyPatched,
+    Reason.BATCH_FAILED: BatchFailed,
     Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.RECORD_NOT_AGGREGATABLE: Conflict,

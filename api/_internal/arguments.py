@@ -63,6 +63,16 @@ def to_bytes(name: str, text: Text) -> bytes:
     raise wrong_type(name, "bytes or str", text)
 
 
+def value_bytes(value: Text, name: str = "value") -> bytes:
+    """Like `to_bytes` for the value of a record. The error for any other object says how to store it."""
+    if isinstance(value, bytes):
+        return value
+    if isinstance(value, str):
+        return to_bytes(name, value)
+    advice = 'to store other objects, use client.with_codec("json"), or client.collection() for a model'
+    raise TypeError(f"{wrong_type(name, 'bytes or str', value)}: {advice}")
+
+
 def check_seconds(name: str, value: Duration) -> float:
     """Returns a duration in seconds. It may be negative: then the caller's own deadline has already passed."""
     if isinstance(value, timedelta):

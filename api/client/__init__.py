@@ -19,6 +19,7 @@ from ...ring.access import (
 from .._internal.indexes.index_values import decode_index_value, encode_index_value
 from ..errors import (
     AccessDenied,
+    BatchFailed,
     ChangeRefused,
     ClusterMismatch,
     Compacted,
@@ -211,6 +212,7 @@ __all__ = [
     "AsyncWatch",
     "AuthenticatedUser",
     "BackupSlot",
+    "BatchFailed",
     "Between",
     "Change",
     "ChangeKind",

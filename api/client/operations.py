@@ -27,6 +27,7 @@ from .._internal.arguments import (
     check_str,
     to_bytes,
     to_ttl_ms,
+    value_bytes,
     wrong_type,
 )
 from .._internal.documents.json_values import digits_of, encode_json
@@ -457,7 +458,7 @@ def fill_set(
     request: kv_pb2.SetRequest, key: Text, value: Text, indexes: Indexes | None, ttl: Duration | None, keep_ttl: bool
 ) -> None:
     request.key = to_bytes("key", key)
-    request.value = to_bytes("value", value)
+    request.value = value_bytes(value)
     if ttl is not None:
         request.ttl_ms = checked_ttl_ms(ttl)
     if keep_ttl is not False:

@@ -15,7 +15,7 @@ class Trip:
 
 with Client() as client:
     trips = client.collection(Trip, prefix="trip/", key_type=int)
-    trips.batch([Set(1, Trip("Oslo", 4)), Set(2, Trip("Rome", 7)), Set(3, Trip("Oslo", 5))])
+    trips.batch([Set(1, Trip("Oslo", 4)), Set(2, Trip("Rome", 7)), Set(3, Trip("Oslo", 5))], raise_on_error=True)
 
     long = trips.query({"km": {"$gte": 5}}, allow_scan=True)
     frame = pd.DataFrame([{"id": each.key, **asdict(each.value)} for each in long]).set_index("id").sort_index()

@@ -9,7 +9,7 @@ from typing import Any
 
 from shop import Customer, Invoice, Shop, Track
 
-from ringhold import Collection, RingholdError, Set
+from ringhold import Collection, Set
 
 Tables = dict[str, dict[int, dict[str, Any]]]
 
@@ -48,6 +48,4 @@ def load(shop: Shop, tables: Tables) -> None:
 def replace_all(collection: Collection[Any], objects: dict[int, Any]) -> None:
     collection.delete_range(prefix="")
     writes = [Set(str(key), each) for key, each in objects.items()]
-    for result in collection.batch(writes):
-        if isinstance(result, RingholdError):  # a batch returns the errors of its operations
-            raise result
+    collection.batch(writes, raise_on_error=True)

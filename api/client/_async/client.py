@@ -17,6 +17,7 @@ from ..._internal.arguments import (
     check_updated,
     selector,
     to_bytes,
+    value_bytes,
     wrong_type,
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue
@@ -58,7 +59,7 @@ from .._core.declared_indexes import (
 from .._core.earlier_nodes import needs_later_rules, require_later_rules
 from .._core.pages import Pages
 from .._core.retry_groups import OperationResult
-from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, without_errors
 from .._core.wire import WatchedValue
 from .._transport.channels import now_s
 from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
@@ -522,7 +523,7 @@ class AsyncClient:
         async def read() -> tuple[Record | None, bytes, Indexes]:
             found = await self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
             record = found if isinstance(found, Record) else None
-            value = to_bytes("the new value", check_updated(function(record.value if record else default)))
+            value = value_bytes(check_updated(function(record.value if record else default)), "the new value")
             kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
             return record, value, indexes(value) if callable(indexes) else kept
 
@@ -682,12 +683,18 @@ class AsyncClient:
         )
 
     async def batch(
-        self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
+        self,
+        operations: Iterable[Operation],
+        *,
+        raise_on_error: bool = False,
+        request_id: bytes | None = None,
+        timeout: Duration | None = None,
     ) -> list[OperationResult]:
         """Executes any number of operations, not atomically, and returns their results in the same order.
 
         A Get returns a Record, an Increment returns the new number, and other writes return a version. A failed
-        operation returns its error. The call itself raises an error only if no operation was applied.
+        operation returns its error, unless you pass `raise_on_error=True`: then the call raises BatchFailed, which has
+        all results. It raises other errors only if no operation was applied.
 
         Writes to the same key are applied in order, unless they have their own `request_id`. A Get may or may not see
         the batch's writes.
@@ -697,10 +704,12 @@ class AsyncClient:
         errors that are safe to retry. To retry the whole call, repeat the same list under your own `request_id` within
         five minutes.
         """
+        check_bool("raise_on_error", raise_on_error)
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):
             await check_patches(self, operations, timeout)
-        return await self._sender.batch(operations, request_id, timeout)
+        results = await self._sender.batch(operations, request_id, timeout)
+        return without_errors(results) if raise_on_error else results
 
     @overload
     def find(

@@ -45,7 +45,7 @@ from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import values_in
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.query_pages import criteria_of, query_request
-from .._core.value_codecs import Codec, Model, decoded_results
+from .._core.value_codecs import Codec, Model, decoded_results, without_errors
 from .._models.clock_gaps import warn_of_bound, warn_of_skipped
 from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._models.model_computed import indexes_with_computed
@@ -411,6 +411,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         self,
         operations: Iterable[Get[AnyKey] | Set[Model, AnyKey] | Delete[AnyKey] | Touch[AnyKey]],
         *,
+        raise_on_error: bool = False,
         request_id: bytes | None = None,
         timeout: Duration | None = None,
     ) -> list[Record[Model, Key] | int | RingholdError]:
@@ -419,13 +420,15 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         If the object of a Set does not fit, it raises ModelMismatch and sends nothing. The result of a Get whose record
         does not fit is InvalidRequest, so that the other results are not lost.
         """
+        check_bool("raise_on_error", raise_on_error)
         listed = check_operations(cast("Iterable[Any]", operations))
         if any(isinstance(each, Patch | Increment) for each in listed):
             raise TypeError("in a batch, Patch and Increment would bypass the model: use patch, or a transaction")
         if any(isinstance(each, Set) for each in listed):
             await self._before_write()
         whole = list(map(self._whole_operation, listed))
-        return decoded_results(await self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
+        results = decoded_results(await self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
+        return without_errors(results) if raise_on_error else results
 
     def _whole_operation(self, operation: Any) -> Any:
         """The client refuses an object that is no operation."""

@@ -4,7 +4,7 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
 from ..._internal.redirects import Target
@@ -72,6 +72,10 @@ class AsyncSender:
         self._original: AsyncSender | None = None
         self._tracer = find_tracer()
         self._turn_queue: dict[AsyncTurn, None] = {}
+
+    def __reduce__(self) -> NoReturn:
+        advice = "pass its endpoints or directory instead, and create a client in each process"
+        raise TypeError(f"a Ringhold client has connections, so it can't be pickled or deep-copied: {advice}")
 
     @cached_property
     def recent_indexes(self) -> RecentIndexes:

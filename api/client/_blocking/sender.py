@@ -5,7 +5,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
 from ..._internal.redirects import Target
@@ -73,6 +73,10 @@ class Sender:
         self._original: Sender | None = None
         self._tracer = find_tracer()
         self._turn_queue: dict[Turn, None] = {}
+
+    def __reduce__(self) -> NoReturn:
+        advice = "pass its endpoints or directory instead, and create a client in each process"
+        raise TypeError(f"a Ringhold client has connections, so it can't be pickled or deep-copied: {advice}")
 
     @cached_property
     def recent_indexes(self) -> RecentIndexes:

@@ -12,7 +12,7 @@ from ..._internal.keys import prefix_end
 from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
-from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results, without_errors
 from .._core.wire import delete_range_request, start_of
 from ..operations import (
     AggregateOptions,
@@ -407,6 +407,7 @@ class View(Generic[Decoded]):
         self,
         operations: Iterable[Get | Set[Decoded] | Delete | Increment | Touch | Patch],
         *,
+        raise_on_error: bool = False,
         request_id: bytes | None = None,
         timeout: Duration | None = None,
     ) -> list[Record[Decoded] | int | RingholdError]:
@@ -414,8 +415,10 @@ class View(Generic[Decoded]):
 
         A value that cannot be decoded yields an InvalidRequest result, so that the other results are not lost.
         """
+        check_bool("raise_on_error", raise_on_error)
         whole = [whole_operation(self, each) for each in operations]
-        return decoded_results(self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
+        results = decoded_results(self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
+        return without_errors(results) if raise_on_error else results
 
     def transact(self) -> "ViewTransaction[Decoded]":
         """Like `Client.transact`, using the view's prefix and codec."""

@@ -11,9 +11,9 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
 
-from ..._internal.arguments import check_str, to_bytes
+from ..._internal.arguments import check_str, to_bytes, value_bytes
 from ..._internal.documents.json_values import encode_json
-from ...errors import InvalidRequest, Reason, RingholdError
+from ...errors import BatchFailed, InvalidRequest, Reason, RingholdError
 from ..results import Key, Record
 
 Decoded = TypeVar("Decoded")
@@ -51,7 +51,7 @@ CodecName: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | ModuleType
 """A module, such as `json`, stands for its name."""
 
 CODECS: Mapping[str, Codec[Any]] = {
-    "bytes": Codec(lambda value: to_bytes("value", value), bytes),
+    "bytes": Codec(value_bytes, bytes),
     "text": Codec(lambda value: to_bytes("value", check_str("value", value)), bytes.decode),
     "json": Codec(encode_json, json.loads),
     "msgpack": Codec(msgspec.msgpack.encode, msgspec.msgpack.decode),
@@ -81,3 +81,13 @@ def decoded_results(
         except ValueError as error:
             decoded.append(InvalidRequest(Reason.ARGUMENT_INVALID, f"the codec can't decode the value: {error}"))
     return decoded
+
+
+def without_errors(results: list[Decoded]) -> list[Decoded]:
+    """Returns the results of a batch, or raises BatchFailed if any of them is an error."""
+    if errors := [each for each in results if isinstance(each, RingholdError)]:
+        message = f"{len(errors)} of {len(results)} operations of the batch failed, the first with: {errors[0]}"
+        failure = BatchFailed(Reason.BATCH_FAILED, message)
+        failure.results = results
+        raise failure from errors[0]
+    return results

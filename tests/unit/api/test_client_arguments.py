@@ -1,6 +1,8 @@
 """The validation of arguments in the client: errors name the argument, and nothing is sent."""
 
+import copy
 import inspect
+import pickle
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields
 from datetime import timedelta
@@ -97,6 +99,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
 OPERATIONS: Mapping[str, list[Any]] = {"change": [CordonNode("a")], "change_access": [DeleteUser("u")]}
 """Positional arguments of methods that take any number of them."""
 
+USE_A_CODEC = ': to store other objects, use client.with_codec("json"), or client.collection() for a model'
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[FakeCluster]:
@@ -152,7 +156,7 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
             await outcome(getattr(owner, method), *operations, **{**others, argument: object()})
         text = {"number": "replication_factor"}.get(argument, argument)
         assert text in str(caught.value)
-        assert str(caught.value).endswith("not object")
+        assert str(caught.value).removesuffix(USE_A_CODEC).endswith("not object")
         assert cluster.calls == []
 
 
@@ -184,7 +188,9 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
         (lambda c: c.set("k", "v", [("a", "b")]), 'indexes must be a mapping like {"city": "Paris"}, not list'),
         (lambda c: c.set("k", "v", request_id="id"), "request_id must be bytes, not str"),
         (lambda c: c.set("k", "v", anchor="7"), "anchor must be an int, not str"),
-        (lambda c: c.set("k", 5), "value must be bytes or str, not int"),
+        (lambda c: c.set("k", {}), f"value must be bytes or str, not dict{USE_A_CODEC}"),
+        (lambda c: c.namespace("n").set("k", {}), f"value must be bytes or str, not dict{USE_A_CODEC}"),
+        (lambda c: c.set("k", 5), f"value must be bytes or str, not int{USE_A_CODEC}"),
         (
             lambda c: c.batch([Set("k", "v", WRONG)]),
             f"indexes['age'] must be {INDEX_VALUE}, or a list of them, not NoneType",
@@ -343,3 +349,13 @@ def test_invalid_ttls_and_transactions_are_not_sent(cluster: FakeCluster) -> Non
             client.transact().when(WRONG)
         with pytest.raises(InvalidRequest, match="no comparison and no operation"):
             client.transact().commit()
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_pickling_a_client_says_what_to_do(kind):
+    """A shallow copy shares the connections, so it is allowed."""
+    client = kind("127.0.0.1:1")  # it never connects
+    for each in client, client.with_codec("text"):
+        with pytest.raises(TypeError, match="create a client in each process"):
+            pickle.dumps(each)
+    assert repr(copy.copy(client)) == repr(client)
