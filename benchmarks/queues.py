@@ -1,9 +1,10 @@
-"""`python -m benchmarks.queues`: how fast eight workers drain a queue with `patch_first`, as a multiple of one worker.
+"""`python -m benchmarks.queues`: how fast many workers drain a queue with `patch_first`, as a multiple of one worker.
 
 Three nodes run on this machine. Each worker is a task with a client of its own, and does nothing with its jobs, so all
 want the same one. The jobs stay in the index, behind the position of the open ones. See docs/internals/benchmarks.md.
 
 With `--backlog`, it instead compares claims and empty polls on a small and a large queue, each on its own node.
+With `--round-trip-ms`, the nodes are that far from each other and from the workers. That needs root.
 """
 
 import argparse
@@ -13,14 +14,18 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import count
+from pathlib import Path
 from statistics import median
+from tempfile import TemporaryDirectory
 from time import perf_counter
 from typing import Any, ClassVar
 
 from ringhold import AsyncClient, Client, Collection, Index, Set
 from ringhold.testing import LocalCluster
 
-WORKERS = 8
+from .slow_hosts.cluster import slow_cluster
+
+LONE_JOBS_MAX = 30
 PREFIX = "job/"
 OPEN = {"state": "open"}
 POLLS = 50
@@ -39,25 +44,28 @@ class Job:
 
 
 class Queue:
-    def __init__(self, clients: Sequence[AsyncClient], jobs: int) -> None:
+    def __init__(self, clients: Sequence[AsyncClient], jobs: int, *, skip_locked: bool) -> None:
+        self._skip_locked = skip_locked
         self._clients = clients
         self._jobs = jobs
         self._numbers = count()
 
     async def rate(self, kind: str, workers: int) -> float:
         """Jobs per second. Each must be taken once, and no worker may stop while one is open."""
-        added = {str(number): Job(number) for number, _ in zip(self._numbers, range(self._jobs), strict=False)}
+        jobs = self._jobs if workers > 1 else min(self._jobs, LONE_JOBS_MAX)
+        added = {str(number): Job(number) for number, _ in zip(self._numbers, range(jobs), strict=False)}
         await self._clients[0].collection(Job, prefix=PREFIX).batch([Set(key, job) for key, job in added.items()])
         began = perf_counter()
         taken = await asyncio.gather(*(self._work(source_of(each, kind)) for each in self._clients[:workers]))
         took_s = perf_counter() - began
         if sorted(key.decode() for keys in taken for key in keys) != sorted(added):
             raise RuntimeError(f"{workers} workers have not taken each job once")
-        return self._jobs / took_s
+        return jobs / took_s
 
     async def _work(self, source: Any) -> list[bytes]:
         keys = []
-        while job := await source.query(OPEN, order_by="number").patch_first({"state": "taken"}):
+        waiting = source.query(OPEN, order_by="number")
+        while job := await waiting.patch_first({"state": "taken"}, skip_locked=self._skip_locked):
             keys.append(job.key)
         return keys
 
@@ -77,22 +85,22 @@ def source_of(client: AsyncClient, kind: str) -> Any:
     )
 
 
-async def measure(cluster: LocalCluster, jobs: int, rounds: int) -> None:
+async def measure(endpoints: Sequence[str], given: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(cluster.async_client(timeout=60)) for _ in range(WORKERS)]
+        clients = [await stack.enter_async_context(AsyncClient(endpoints)) for _ in range(given.workers)]
         await clients[0].collection(Job, prefix=PREFIX).ensure_indexes()
-        queue = Queue(clients, jobs)
+        queue = Queue(clients, given.jobs, skip_locked=given.skip_locked)
         print(f"a poll of the new queue: {await queue.poll_ms():.1f} ms")
         for kind in ("view", "collection"):
-            await queue.rate(kind, WORKERS)
+            await queue.rate(kind, given.workers)
             pairs = []
-            for number in range(rounds):
-                turns = (WORKERS, 1) if number % 2 else (1, WORKERS)
+            for number in range(given.rounds):
+                turns = (given.workers, 1) if number % 2 else (1, given.workers)
                 pairs.append({workers: await queue.rate(kind, workers) for workers in turns})
-            ratios = sorted(each[WORKERS] / each[1] for each in pairs)
-            one, several = (median(each[workers] for each in pairs) for workers in (1, WORKERS))
+            ratios = sorted(each[given.workers] / each[1] for each in pairs)
+            one, several = (median(each[workers] for each in pairs) for workers in (1, given.workers))
             spread = f"{median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
-            print(f"{kind}: {one:.0f} jobs/s with 1 worker, {several:.0f} with {WORKERS}, ratio {spread}")
+            print(f"{kind}: {one:.0f} jobs/s with 1 worker, {several:.0f} with {given.workers}, ratio {spread}")
         print(f"a poll of the drained queue: {await queue.poll_ms():.1f} ms")
 
 
@@ -157,6 +165,9 @@ def measure_backlog(settings: Mapping[str, Any]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=150, help="in each run")
+    parser.add_argument("--workers", type=int, default=8)
+    parser.add_argument("--skip-locked", action="store_true")
+    parser.add_argument("--round-trip-ms", type=float, default=0)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--partitions", type=int, default=32)
     parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
@@ -166,8 +177,16 @@ def main() -> None:
     if given.backlog:
         measure_backlog(settings)
         return
+    if given.round_trip_ms:
+        options = ["--partitions", str(given.partitions)]
+        with (
+            TemporaryDirectory() as folder,
+            slow_cluster(Path(folder), given.engine, round_trip_s=given.round_trip_ms / 1000, options=options) as slow,
+        ):
+            asyncio.run(measure(slow.addresses, given))
+        return
     with LocalCluster(3, settings=settings) as cluster:
-        asyncio.run(measure(cluster, given.jobs, given.rounds))
+        asyncio.run(measure(cluster.endpoints, given))
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ with Client() as client:
     def work() -> str | None:
         now = datetime.now(UTC)
         ready = jobs.query({"due": {"$lte": now}}, order_by="due")
-        job = ready.patch_first({"due": now + timedelta(minutes=1)}, add={"attempts": 1})
+        job = ready.patch_first({"due": now + timedelta(minutes=1)}, add={"attempts": 1}, skip_locked=True)
         if job is None:
             return None
         done = f"sent to {job.value.to}"

@@ -193,7 +193,7 @@ class Gateway:
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
         self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
         self._first_patches = FirstPatches(
-            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits
+            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits, rng=rng
         )
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)

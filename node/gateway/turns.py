@@ -86,6 +86,8 @@ class Turns:
         self, request: turns_pb2.TakeTurnRequest, deadline: float, user: Permissions | None = None
     ) -> turns_pb2.TakeTurnResponse:
         """Raises InvalidRequest and Overloaded."""
+        if request.first_free_of:
+            return await self._take_first_free(request, deadline, user)
         name, keys = user.user if user else "", self._keys_of(request, user)
         ticket = self._tickets.get((name, request.ticket_id))
         number = request.number or (self._next_number(keys) if ticket is None else ticket.number)
@@ -102,6 +104,19 @@ class Turns:
         if wait_s > 0 and not self._is_first(ticket):
             await self._wait(ticket, wait_s)
         return turns_pb2.TakeTurnResponse(is_first=self._is_queued(ticket) and self._is_first(ticket))
+
+    async def _take_first_free(
+        self, request: turns_pb2.TakeTurnRequest, deadline: float, user: Permissions | None
+    ) -> turns_pb2.TakeTurnResponse:
+        check_key_count(request, self._limits)
+        keys = request.first_free_of[:]
+        free = (at for at, key in enumerate(keys) if key not in self.queues or not takes_turns(user, key))
+        position = next(free, len(keys))
+        request.ClearField("first_free_of")
+        request.written_keys.extend(keys[position : position + 1])
+        response = await self.take(request, deadline, user)
+        response.first_free = position
+        return response
 
     async def end(
         self, request: turns_pb2.EndTurnRequest, _deadline: float, user: Permissions | None = None
@@ -124,9 +139,7 @@ class Turns:
             self._limits.check_key(key)
         if user is None:
             return keys
-        # Whoever may write a key can make its transactions lose anyway. A mere reader must not hold them up, and a mere
-        # writer must not learn from a wait that others work on the key.
-        return {key: keys[key] for key in keys if user.allows(Right.WRITE, key) and user.allows(Right.READ, key)}
+        return {key: keys[key] for key in keys if takes_turns(user, key)}
 
     async def _wait(self, ticket: Ticket, wait_s: float) -> None:
         try:
@@ -188,8 +201,15 @@ class Turns:
                     successor.may_be_first.set()
 
 
+def takes_turns(user: Permissions | None, key: bytes) -> bool:
+    # Whoever may write a key can make its transactions lose anyway. A mere reader must not hold them up, and a mere
+    # writer must not learn from a wait that others work on the key.
+    return user is None or (user.allows(Right.WRITE, key) and user.allows(Right.READ, key))
+
+
 def check_key_count(request: turns_pb2.TakeTurnRequest, _limits: Limits) -> None:
     """Raises InvalidRequest if a ticket has more keys than a transaction can."""
-    if (count := len(request.read_keys) + len(request.written_keys)) > TRANSACTION_OPERATIONS_MAX:
+    count = len(request.read_keys) + len(request.written_keys) + len(request.first_free_of)
+    if count > TRANSACTION_OPERATIONS_MAX:
         message = f"a ticket has at most {TRANSACTION_OPERATIONS_MAX} keys, this one has {count}"
         raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(TRANSACTION_OPERATIONS_MAX)})

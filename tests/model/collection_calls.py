@@ -418,7 +418,7 @@ class Trial:
         async def drain(*, dry_run: bool = False) -> int:
             if dry_run:
                 return int(await query.count())
-            taken = [await query.patch_first({"group": "h"}) for _ in range(len(keys) + 1)]
+            taken = [await query.patch_first({"group": "h"}, skip_locked=at % 2 == 1) for at in range(len(keys) + 1)]
             return sum(each is not None and each.value.group == "h" for each in taken)
 
         return await self._changed_by(drain, keys)

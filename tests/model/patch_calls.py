@@ -107,17 +107,18 @@ class PatchFirst(QuietQuery):
     filter: str
     edit: tuple[str, str, Any]
     prefix: bytes = b""
+    skip_locked: bool = False
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         like = PatchMatches.draw(palette)
-        return cls(like.filter, like.edit, like.prefix)
+        return cls(like.filter, like.edit, like.prefix, skip_locked=len(like.filter) % 2 == 1)
 
     async def send(self, session: Session) -> Any:
         name, path, operand = self.edit
         query = session.client.query(self.filter, prefix=self.prefix, allow_scan=True)
         try:
-            record = await query.patch_first(**{name: {path: operand}})
+            record = await query.patch_first(skip_locked=self.skip_locked, **{name: {path: operand}})
         except RingholdError as error:
             if "refuses the patch" not in error.message:
                 raise

@@ -11,7 +11,8 @@ from model.test_collections_under_writes import between_requests
 from model.test_query_objects import OPEN, Task, everywhere, rank_of, tasks_through
 from support.virtual_time import virtual_time
 
-from ringhold import Index, InvalidRequest, ModelMismatch, Set
+from ringhold import AsyncCollection, Index, InvalidRequest, ModelMismatch, Set
+from ringhold.api.client._async.collection_actions import AsyncModelActions
 
 pytestmark = pytest.mark.long
 
@@ -167,3 +168,28 @@ async def test_the_workers_of_a_collection_take_turns_instead_of_writing_in_vain
         counts = await asyncio.gather(*(work() for _ in range(8)))
         assert (sum(counts), min(counts) > 2) == (40, True)
         assert len(writes) < 40 + 2 * 8
+
+
+@everywhere
+@virtual_time
+async def test_workers_that_skip_locked_records_get_different_ones_without_conflicts(source, monkeypatch):
+    async with tasks_through(source) as query:
+        waiting = query(OPEN, order_by="-rank")
+        with pytest.raises(TypeError, match="skip_locked"):
+            await waiting.patch_first(TAKEN, skip_locked="yes")
+        monkeypatch.delattr(AsyncModelActions, "_store_first")  # where a collection competes for the first match
+        taken = await asyncio.gather(*(waiting.patch_first(TAKEN, skip_locked=True) for _ in range(4)))
+        assert sorted(map(rank_of, taken)) == [2, 3, 4, 5]
+        assert rank_of(await waiting.patch_first(TAKEN, skip_locked=True)) == 1
+        assert await waiting.patch_first(TAKEN, skip_locked=True) is None
+
+
+@virtual_time
+async def test_the_reservation_of_a_failed_worker_hides_no_job(monkeypatch):
+    async with tasks_through("collection") as query:
+        waiting = query(OPEN, order_by="rank")
+        with monkeypatch.context() as broken:
+            broken.setattr(AsyncCollection, "_store_patched", lambda *_, **__: 1 / 0)
+            with pytest.raises(ZeroDivisionError):
+                await waiting.patch_first(TAKEN, skip_locked=True)
+        assert [rank_of(await waiting.patch_first(TAKEN, skip_locked=True)) for _ in range(5)] == [2, 3, 4, 5, 1]

@@ -1,11 +1,16 @@
 """Counts the serial round trips between nodes that calls take, as docs/operate/capacity-planning.md lists them."""
 
+import asyncio
+
 import pytest
 from simulation.test_index_builds import settled, soon
+from simulation.test_patch_first import KEYS, adding, take, with_jobs
+from simulation.test_patch_matches import fields
 from simulation.world.network import NetworkConditions
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
+from ringhold import Overloaded
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 
 pytestmark = pytest.mark.long
@@ -46,3 +51,29 @@ async def test_a_transaction_prepares_its_home_at_once_only_if_it_inserts_a_uniq
         update = setting(7, [{"key": keys[indexed], "condition": {"present": True}}])
         assert await round_trips(node, node.gateway.transact, update) == 5
         assert await put(node, keys[0], b'{"a": 7}') == version + 2  # versions count the entries of the home's log
+
+
+@pytest.mark.parametrize(("gateways", "round_trips_max"), [(1, 10), (3, 30)])
+@virtual_time
+async def test_workers_that_skip_locked_jobs_claim_in_parallel(gateways, round_trips_max):
+    async with cluster() as made:
+        node, request = await with_jobs(made), adding()
+        request.skip_locked = True
+        move_apart(made)
+        started = node._clock.now()
+        taken = await asyncio.gather(*(take(made.node(number % gateways), request) for number in range(len(KEYS))))
+        assert node._clock.now() - started < round_trips_max * ROUND_TRIP_S
+        assert (sorted(taken), await take(node, request)) == (KEYS, b"")
+
+
+@virtual_time
+async def test_a_waiting_worker_is_refused_before_it_is_too_late_to_deliver_a_job():
+    async with cluster() as made:
+        node = await with_jobs(made)
+        move_apart(made)
+        calls = [node.gateway.patch_first(adding(), node._clock.now() + 1.5 + 0.05 * at) for at in range(len(KEYS))]
+        outcomes = await asyncio.gather(*calls, return_exceptions=True)
+        errors = [type(each) for each in outcomes if isinstance(each, Exception)]
+        assert set(errors) == {Overloaded}
+        await pass_time(1)
+        assert (await fields(node, keys=KEYS)).count(None) == len(errors) < len(KEYS) - 2

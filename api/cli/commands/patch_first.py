@@ -31,6 +31,7 @@ def patch_first(
     order_by: Annotated[
         list[str] | None, option("--order-by FIELD", "Sort by a field, such as `created` or `-created`. Repeatable.")
     ] = None,
+    skip_locked: Annotated[bool, option("--skip-locked", "Skip the matches that other calls are patching.")] = False,
     edits: EditFlags,
 ) -> None:
     """Patch the first record that matches a filter, and show it.
@@ -39,7 +40,8 @@ def patch_first(
     """
     merge = merge_of(fields, edits)
     with options.connect() as client, warnings_as_notes():
-        record = client.query(wanted, order_by=order_by, **selected.arguments()).patch_first(merge, **edits.arguments())
+        matches = client.query(wanted, order_by=order_by, **selected.arguments())
+        record = matches.patch_first(merge, skip_locked=skip_locked, **edits.arguments())
     if record is None:
         raise CommandFailed("no record matches", ExitCode.NOT_FOUND)
     options.show(record_view(record))

@@ -5,7 +5,7 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
-from ..._internal.arguments import Duration
+from ..._internal.arguments import Duration, check_bool
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
@@ -134,24 +134,30 @@ class AsyncQuery(AsyncResults[Item]):
         with acting_on_matches(self._routing, self._request.criteria.prefix, writes=not options.get("dry_run")):
             return await self._actions.patch(changes, options)
 
-    async def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
+    async def patch_first(
+        self, changes: Fields | None = None, /, *, skip_locked: bool = False, **options: Unpack[PatchFirstOptions]
+    ) -> Item | None:
         """Atomically patches the first match and returns the updated record, or None if nothing matches.
 
         If the patched record no longer matches, no two calls get the same record, so workers can use this to take jobs
         from a queue. It takes the same changes as `patch` on the client, view or collection. The query needs a filter,
         and must have no offset, page token, fields or limit of 0.
 
+        With `skip_locked=True`, concurrent calls patch different matches instead of waiting for each other, so they
+        follow the order only approximately.
+
         If the first match cannot be patched, the call raises that error and changes nothing. See `AsyncClient.set` for
         InDoubt. A collection does not accept `request_id` or `anchor`.
         """
-        check_names("patch_first", options, PatchFirstOptions.__optional_keys__)
+        check_names("patch_first", options, PatchFirstOptions.__optional_keys__ | {"skip_locked"})
+        given = {**options, "skip_locked": check_bool("skip_locked", skip_locked)}
         check_patch_ttl(options.get("ttl"), options.get("keep_ttl", True))
         self._check_has_filter("patch")
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
         with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
-            return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
+            return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, given))
 
     async def aggregate(
         self,
@@ -191,15 +197,19 @@ class AsyncQuery(AsyncResults[Item]):
 
     async def _first_as_stored(self) -> Record | None:
         """The record of the first result, as the client has read it. It uses up a new query. Collections use it."""
+        return await self._as_stored()._only_first()
+
+    def _as_stored(self) -> "AsyncQuery[Record]":
+        """Makes a new query return the records of its results."""
         self._set_selects_all(False)  # the record is about to be patched
         convert = self._convert
         assert convert is not None, "the items of its pages are matches"
         self._converted(lambda match: None if convert(match) is None else match.record)
-        return cast("Record | None", await self._only_first())
+        return cast("AsyncQuery[Record]", self)
 
     async def _only_first(self) -> Item | None:
         """It uses up a new query."""
-        self._query_pages.begin_with_one()
+        self._query_pages.begin_with(1)
         async for first in self:
             return first
         return None

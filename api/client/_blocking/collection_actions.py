@@ -12,6 +12,7 @@ from ...errors import ConditionNotMet, InvalidRequest, Reason, error_for
 from .._core.conflicts import conflict_pauses
 from .._models.model_patches import ModelPatch
 from .._models.model_selections import PlannedSelection
+from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..results import Record
 from .collection_matches import check_readings
@@ -83,13 +84,32 @@ class ModelActions:
         self._check_readings(reading)
         store = partial(collection._store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
         ticket = sender_of(collection.client).core.ticket()
+        store_one = self._store_unreserved if options.get("skip_locked") else self._store_first
         try:
-            written = self._store_first(store, ticket, reading, deadline)
+            written = store_one(store, ticket, reading, deadline)
         finally:
             if ticket.addresses:
                 with suppress(ValueError, RuntimeError):  # of a closed client; it would hide the write
                     sender_of(collection.client).run(ticket.end())
         return None if written is None else cast("Record[Any, Any]", collection.decoded(written))
+
+    def _store_unreserved(
+        self, store: Callable[..., Record], ticket: "Ticket", reading: Mapping[str, Any], deadline: float
+    ) -> Record | None:
+        """Writes the first match that no other worker has reserved. If there is none, it competes for the first."""
+        sender = sender_of(self._collection.client)
+        reservation = ticket.reservation(self._selection.prefix)
+        while reservation.may_succeed and now_s() < deadline:
+            results = self.anew(**reading)
+            found = leading_records(results, reservation.candidates)
+            if not found:
+                if results._query_pages.is_one_read:
+                    return None
+                break
+            if (reserved := sender.run(reservation.among(found))) is not None:
+                with suppress(ConditionNotMet):  # a writer without a reservation was first
+                    return store(reserved.key, reserved)
+        return self._store_first(store, ticket, reading, deadline)
 
     def _store_first(
         self, store: Callable[..., Record], ticket: "Ticket", reading: Mapping[str, Any], deadline: float
@@ -157,6 +177,21 @@ class ModelActions:
     def _with_selection(self, options: Mapping[str, Any]) -> Any:
         timeout = timeout_in(options, self._options.get("timeout"))
         return {**options, "allow_scan": self._options.get("allow_scan", False), "timeout": timeout}
+
+
+def leading_records(results: "Query[Any]", count: int) -> list[Record]:
+    """The records of up to `count` results. One that does not fit the model raises only when it is the first."""
+    found: list[Record] = []
+    results._query_pages.begin_with(count)
+    try:
+        for record in results._as_stored():
+            found.append(record)
+            if len(found) == count:
+                break
+    except ModelMismatch:
+        if not found:
+            raise
+    return found
 
 
 def snapshot_of(filter: Any) -> Any:

@@ -191,6 +191,8 @@ class CallContext:
     """The same for queries by criteria, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
+    job_candidates: dict[bytes, int] = field(default_factory=dict)
+    """By the prefix of a collection: how many matches a worker must read to find one that is not reserved."""
 
     def record_of(self, key: bytes, response: GetResponse) -> Record:
         """Converts the response to a Get, and notes what transaction functions need to know about it."""

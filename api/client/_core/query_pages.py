@@ -54,7 +54,7 @@ class QueryPages(Pages):
     """The pages of a `QueryRequest`. Its items are matches, whose index values only say where they stand."""
 
     _is_start_exact = True
-    _asks_for_one = False
+    _first_limit = 0
     _is_first_response = True
     is_one_read = True
     """Whether it has seen each partition at one moment, so that no record can have moved behind its position."""
@@ -102,9 +102,9 @@ class QueryPages(Pages):
         """The pages of the same query from its beginning."""
         return QueryPages(query=request, **self._options)
 
-    def begin_with_one(self) -> None:
-        """Asks for one record first. If that is no result, the further pages have the usual size."""
-        self._asks_for_one = True
+    def begin_with(self, count: int) -> None:
+        """Asks for `count` records first. Further pages have the usual size."""
+        self._first_limit = count
 
     def next_request(self) -> Any:
         """The nodes skip the offset, unless only the client knows which records match."""
@@ -113,9 +113,9 @@ class QueryPages(Pages):
         request.offset = self._skip if self.keeps is None else 0
         if self._skip and self.keeps is not None:
             request.limit = self._page_size
-        elif self._asks_for_one:
-            request.limit = 1
-        self._asks_for_one = False
+        elif self._first_limit:
+            request.limit = self._first_limit
+        self._first_limit = 0
         request.sorted_limit = self._sorted_limit()
         return request
 

@@ -5,16 +5,20 @@ So transactions are served in the order of their arrival, and never wait for eac
 work: if a node does not grant it, the transaction competes without one. See docs/internals/transactions.md.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from math import ceil, inf
 from typing import cast
 
+from xxhash import xxh3_64_digest
+
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import Reason
 from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
+from ..results import Record
 from .calls import (
     ENDPOINT_FAILURES,
+    QUEUED_KEYS_MAX,
     AttemptFailed,
     Call,
     CallContext,
@@ -36,6 +40,9 @@ UNSUPPORTED_S = 60.0
 """How long a node is not asked again after it has turned out to be of a release without turns."""
 
 NUMBER_MAX = 2**64 - 1
+
+CANDIDATES_MAX = 256
+"""The most jobs that a worker reads to find one that is not reserved."""
 
 
 @dataclass(slots=True)
@@ -78,6 +85,9 @@ class Ticket:
         self.number = 0
         return call
 
+    def reservation(self, prefix: bytes) -> "Reservation":
+        return Reservation(self._context, prefix)
+
     def note_rivals(self, key: bytes, *, are_there: bool) -> None:
         """Sets what `has_rivals` says of a key that is not read."""
         self._context.queued_keys.observe(key, int(are_there))
@@ -102,7 +112,7 @@ class TakeTurnCall:
 
     def start(self, now: float) -> Effect[bool]:
         for key, writes in self._keys.items():
-            if (address := self._keeper_of(key, now)) is None:
+            if (address := keeper_of(self._context, key, now)) is None:
                 return Finish(False)
             place = self._places.setdefault(address, Place())
             (place.written_keys if writes else place.read_keys).append(key)
@@ -125,14 +135,6 @@ class TakeTurnCall:
         place.is_first = event.response.is_first
         self._has_waited |= not place.is_first
         return self._next_request(now)
-
-    def _keeper_of(self, key: bytes, now: float) -> str | None:
-        """The leader of the key's partition, if it can be asked. A load balancer would spread a ticket's requests."""
-        routing = self._context.routing
-        partition = routing.partition_of(key)
-        address = routing.choose_endpoint(partition, (), now)
-        is_supported = now >= self._context.without_turns_until.get(address, -inf)
-        return address if is_supported and routing.is_healthy_leader(partition, address) else None
 
     def _next_request(self, now: float) -> Effect[bool]:
         behind = [address for address, place in self._places.items() if not place.is_first]
@@ -178,3 +180,55 @@ class EndTurnCall:
 
     def handle(self, _event: Event, now: float) -> Effect[None]:
         return self.start(now)
+
+
+class Reservation:
+    """Reserves a job for `patch_first(skip_locked=True)` of a collection, with a ticket on its key and version.
+
+    The ticket is left to expire, because other workers may have read that version before it was replaced.
+    `candidates` is how many matches to offer next.
+    """
+
+    def __init__(self, context: CallContext, prefix: bytes) -> None:
+        self.may_succeed = True
+        self.candidates = context.job_candidates.get(prefix, 1)
+        self._context = context
+        self._prefix = prefix
+        self._records: Sequence[Record] = ()
+
+    def among(self, records: Sequence[Record]) -> Call[Record | None]:
+        """The call that reserves and returns the first record that is free, if any."""
+        self._records = records
+        return cast("Call[Record | None]", self)
+
+    def start(self, now: float) -> Effect[Record | None]:
+        context = self._context
+        self.may_succeed = False
+        if (address := keeper_of(context, self._prefix or b"/", now)) is None:
+            return Finish(None)
+        names = [self._prefix + xxh3_64_digest(b"%d/%b" % (each.version, each.key)) for each in self._records]
+        request = TakeTurnRequest(ticket_id=context.rng.randbytes(REQUEST_ID_BYTES), first_free_of=names)
+        return SendRequest(address, request, context.config.attempt_timeout_s, context.routing.metadata)
+
+    def handle(self, event: Event, _now: float) -> Effect[Record | None]:
+        if not isinstance(event, ResponseReceived) or not event.response.HasField("first_free"):
+            return Finish(None)  # the node has failed, or is of an earlier release
+        position = event.response.first_free
+        is_reserved = position < len(self._records)
+        self.may_succeed = is_reserved or len(self._records) == self.candidates < CANDIDATES_MAX
+        # Shrink slowly, because a second read costs more than a longer one.
+        wanted = max(position * 5 // 4 + 1, self.candidates - 1) if is_reserved else position * 3 // 2 + 16
+        self.candidates = min(wanted, CANDIDATES_MAX)
+        if len(self._context.job_candidates) >= QUEUED_KEYS_MAX:
+            self._context.job_candidates.clear()
+        self._context.job_candidates[self._prefix] = self.candidates
+        return Finish(self._records[position] if is_reserved else None)
+
+
+def keeper_of(context: CallContext, key: bytes, now: float) -> str | None:
+    """The leader of the key's partition, if it can be asked. A load balancer would spread a ticket's requests."""
+    routing = context.routing
+    partition = routing.partition_of(key)
+    address = routing.choose_endpoint(partition, (), now)
+    is_supported = now >= context.without_turns_until.get(address, -inf)
+    return address if is_supported and routing.is_healthy_leader(partition, address) else None

@@ -2,9 +2,9 @@
 
 That only saves work: the conditions of a patch keep it correct. See docs/internals/query-execution.md.
 
-Clients send all calls for one home to one gateway. A call skips a record only if another call's result has a later
-version and fails its own filter, which proves that the record stopped matching during the call. Calls with the same
-query and user share a read, but never join one that has begun.
+Clients send all calls for one home to one gateway. Without `skip_locked`, a call skips a record only if another call's
+result has a later version and fails its own filter, which proves that the record stopped matching during the call.
+Calls with the same query and user share a read, but never join one that has begun.
 
 A collection must load an object before writing it (P18), so its client instead sets the first match conditionally on
 its version. It tries another record only after a definite refusal, and takes turns on the prefix after a conflict.
@@ -32,7 +32,7 @@ class Candidate(NamedTuple):
 
 
 class Cohort:
-    """Calls with the same query that share one read. It begins when the cohort `before` has `ended`.
+    """Calls with the same query that share one read. It begins after the cohort `before`.
 
     No call joins a read that has begun, so it is of a moment within each call (P4). If it fails, each reads alone.
     """

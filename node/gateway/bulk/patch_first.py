@@ -4,6 +4,7 @@ The notes make all attempts of a request send the same commands (first_notes.py)
 """
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from typing import NamedTuple, TypeAlias
@@ -49,6 +50,14 @@ from .patch_matches import refuse_filter_notation
 CANDIDATES_MAX = 64
 """Of one read. Raising it: more rivals do without a second read, but each read is dearer."""
 
+SKIPPING_CANDIDATES_MAX = 256
+"""The same with `skip_locked`, where it also limits how many calls patch at the same time."""
+
+RESERVED_ROUNDS = 3
+RESERVED_S_MAX = 1.0
+"""A call stops waiting for rivals when it only has time for this many rounds. A patch that starts just before the
+deadline is applied after the caller has given up. The limit keeps one slow round from ending the waits of all calls."""
+
 GATHERING_S_MAX = 0.25
 """How long calls gather for a read while the earlier ones are at work. Raising it: one slow call delays more others."""
 
@@ -81,7 +90,8 @@ class FirstCall(NamedTuple):
     @property
     def query(self) -> bytes:
         """Equal for the calls that may share a read."""
-        query = QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
+        request = self.request
+        query = PatchFirstRequest(criteria=request.criteria, order_by=request.order_by, skip_locked=request.skip_locked)
         return xxh3_128_digest(query.SerializeToString(deterministic=True)) + (self.owner or b"")
 
     @property
@@ -92,13 +102,18 @@ class FirstCall(NamedTuple):
 class FirstPatches:
     """Patches the first record that meets some criteria. `query` answers one page."""
 
-    def __init__(self, *, query: Query, submitter: Submitter, pages: KeyPages, limits: Limits) -> None:
+    def __init__(
+        self, *, query: Query, submitter: Submitter, pages: KeyPages, limits: Limits, rng: random.Random
+    ) -> None:
         self._query = query
         self._submitter = submitter
         self._router = submitter.router
         self._pages = pages
         self._limits = limits
+        self._rng = rng
         self._rivals = Rivals()
+        self._round_s = 0.0
+        """How long the last successful note and patch took."""
 
     async def patch(
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -148,7 +163,7 @@ class FirstPatches:
         """`_first_matches`, by whichever member of the cohort gets here first."""
         patience_s = min(GATHERING_S_MAX, (call.deadline - self._router.clock.now()) / 4)
         if cohort.before is not None:
-            await wait_at_most(cohort.before.ended, patience_s)
+            await wait_at_most(cohort.before.has_read if call.request.skip_locked else cohort.before.ended, patience_s)
         if not cohort.has_begun:
             cohort.has_begun = True
             cohort.before = None
@@ -161,7 +176,8 @@ class FirstPatches:
 
     async def _run_rounds(self, call: FirstCall, notes: Notes, found: list[Candidate]) -> kv_pb2.Record | None:
         for round_ in range(ROUNDS_MAX):
-            candidate = await self._free_candidate(call, await self._first_matches(call) if round_ else found)
+            candidate = await self._free_candidate(call, await self._after_loss(call, round_) if round_ else found)
+            started = self._router.clock.now()
             with nullcontext() if candidate is None else self._rivals.attempting(candidate.key):
                 # Even None is noted: else an attempt whose caller has given up could still take a record.
                 own = None if candidate is None else await self._choice_of(call, candidate)
@@ -170,13 +186,29 @@ class FirstPatches:
                 if (record := await self._patched(call, choice)) is not None:
                     if choice == own:
                         self._rivals.succeeded(record.key, record.version, record.value)
+                        self._round_s = self._router.clock.now() - started
                     return record
         message = f"nothing was changed: {ROUNDS_MAX} times, another write has changed the first match before this one"
         raise error_for(Reason.CONDITION_NOT_MET, message)
 
+    async def _after_loss(self, call: FirstCall, losses: int) -> list[Candidate]:
+        """The candidates of a further round. Calls at different gateways can only avoid each other by chance."""
+        if not call.request.skip_locked:
+            return await self._first_matches(call)
+        candidates = await self._first_matches(call, factor=2**losses)
+        self._rng.shuffle(candidates)
+        return candidates
+
     async def _free_candidate(self, call: FirstCall, candidates: list[Candidate]) -> Candidate | None:
-        """The first match, when no other call here is patching it. It passes only records that have ceased to match."""
+        """The first match, when no other call here is patching it. It passes only records that have ceased to match.
+
+        With `skip_locked` it passes every record that has a rival, and waits only if all of them have one.
+        """
         while candidates:
+            if call.request.skip_locked:
+                for candidate in candidates:
+                    if self._rivals.after(*candidate) is None:
+                        return candidate
             for key, found_version in candidates:
                 version = found_version
                 while (rival := self._rivals.after(key, version)) is not None:
@@ -197,13 +229,15 @@ class FirstPatches:
 
     async def _wait_for(self, rival: Attempt, deadline: float) -> None:
         """Raises Overloaded."""
-        if not await wait_at_most(rival.ended, deadline - self._router.clock.now()):
+        reserved_s = min(RESERVED_ROUNDS * self._round_s, RESERVED_S_MAX)
+        if not await wait_at_most(rival.ended, deadline - reserved_s - self._router.clock.now()):
             message = "other calls were still patching the first matches; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"})
 
-    async def _first_matches(self, call: FirstCall) -> list[Candidate]:
+    async def _first_matches(self, call: FirstCall, factor: int = 1) -> list[Candidate]:
         """In the order of the query, with some for each rival. Empty only if no record has matched all the time."""
-        limit = min(3 * self._rivals.count(call.home_key) // 2, CANDIDATES_MAX, self._limits.page_items_max)
+        candidates_max = SKIPPING_CANDIDATES_MAX if call.request.skip_locked else CANDIDATES_MAX
+        limit = min(3 * self._rivals.count(call.home_key) // 2 * factor, candidates_max, self._limits.page_items_max)
         while True:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
             if (page := await self._page_with_matches(call, query)).records:

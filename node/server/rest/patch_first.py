@@ -20,6 +20,7 @@ class PatchFirstJson(ChangesWithCriteria, kw_only=True):
     """The records under `prefix` that match `filter`, their order, and the changes to the first match."""
 
     order_by: list[str] = field(default_factory=list)
+    skip_locked: bool = False
 
 
 class PatchedFirstJson(models.AnswerModel, kw_only=True):
@@ -33,13 +34,18 @@ async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFi
     """Patch the first record that matches a filter, and return it.
 
     With a request id and an anchor, a repeated request returns the same record, and patches no other. Use the anchor
-    from an earlier response for the same prefix and hash tag.
+    from an earlier response for the same prefix and hash tag. With `skip_locked`, concurrent requests patch different
+    matches instead of waiting for each other.
     """
     body = await json_body(call, PatchFirstJson)
     if body.keep_ttl and body.ttl_s is not None:
         raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
     request = PatchFirstRequest(
-        criteria=criteria_of_body(body), order_by=body.order_by, edits=edits_of(body), **given.identity_fields()
+        criteria=criteria_of_body(body),
+        order_by=body.order_by,
+        edits=edits_of(body),
+        skip_locked=body.skip_locked,
+        **given.identity_fields(),
     )
     response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))

@@ -2,7 +2,8 @@
 
 Each call appends its name to the job that it takes. So the records tell at the end what every call has done (P3).
 
-Each job must be taken once. A call may take at most one job, and must not skip a waiting job.
+Each job must be taken once. A call may take at most one job, and must not skip a waiting job. With `skip_locked`
+it may, but it must not report an empty queue then.
 """
 
 import asyncio
@@ -133,10 +134,13 @@ class QueueWorker(TransactionClient):
 
     async def take(self) -> None:
         name = f"{self.name}.{len(self._queue.takes)}"
-        take = self._queue.takes[name] = Take(self._now, is_ordered=self._rng.random() < 0.7)
+        has_order = self._rng.random() < 0.7
+        skip_locked = len(self._queue.takes) % 3 == 2
+        take = self._queue.takes[name] = Take(self._now, is_ordered=has_order and not skip_locked)
         request = PatchFirstRequest(
             criteria=criteria_of({"state": "open"}, PREFIX, allow_scan=True),
-            order_by=self._queue.order * take.is_ordered,
+            order_by=self._queue.order * has_order,
+            skip_locked=skip_locked,
         )
         Patch(b"", {"state": "taken"}, append={"takers": [name]})._fill_edits(request.edits)
         try:

@@ -122,3 +122,19 @@ async def test_an_invalid_ticket_joins_no_queue(fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidRequest):
         await turns.take(TakeTurnRequest(**{"ticket_id": b"1", "written_keys": [b"a"], **fields}), inf)
     assert not turns.queues
+
+
+@virtual_time
+async def test_workers_get_different_keys_until_their_tickets_expire() -> None:
+    """A user without both permissions neither sees nor takes a reservation."""
+    turns = Keeper().turns
+
+    async def reserve(number: int, user: Permissions = ANN, repeats: int = 1) -> int:
+        request = TakeTurnRequest(ticket_id=b"%d" % number, first_free_of=[b"a", b"b"] * repeats)
+        return (await turns.take(request, inf, user)).first_free
+
+    assert [await reserve(*each) for each in enumerate([READER, ANN, BOB, ANN, READER])] == [0, 0, 1, 2, 0]
+    with pytest.raises(InvalidRequest, match="at most"):
+        await reserve(5, repeats=1_000)
+    await pass_time(LEASE_S + 0.1)
+    assert not turns.queues

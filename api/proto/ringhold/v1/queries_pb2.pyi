@@ -174,18 +174,20 @@ class LeftRecord(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., error: _Optional[_Union[_kv_pb2.OperationError, _Mapping]] = ..., anchor: _Optional[int] = ...) -> None: ...
 
 class PatchFirstRequest(_message.Message):
-    __slots__ = ("criteria", "order_by", "edits", "request_id", "anchor")
+    __slots__ = ("criteria", "order_by", "edits", "request_id", "anchor", "skip_locked")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
     EDITS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    SKIP_LOCKED_FIELD_NUMBER: _ClassVar[int]
     criteria: Criteria
     order_by: _containers.RepeatedScalarFieldContainer[str]
     edits: _kv_pb2.Edits
     request_id: bytes
     anchor: int
-    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., edits: _Optional[_Union[_kv_pb2.Edits, _Mapping]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ...) -> None: ...
+    skip_locked: bool
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., edits: _Optional[_Union[_kv_pb2.Edits, _Mapping]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., skip_locked: bool = ...) -> None: ...
 
 class PatchFirstResponse(_message.Message):
     __slots__ = ("record", "header", "warnings")

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*ringhold/api/proto/ringhold/v1/turns.proto\x12\x0bringhold.v1\"n\n\x0fTakeTurnRequest\x12\x11\n\tticket_id\x18\x01 \x01(\x0c\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x11\n\tread_keys\x18\x03 \x03(\x0c\x12\x14\n\x0cwritten_keys\x18\x04 \x03(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\"$\n\x10TakeTurnResponse\x12\x10\n\x08is_first\x18\x01 \x01(\x08\"#\n\x0e\x45ndTurnRequest\x12\x11\n\tticket_id\x18\x01 \x01(\x0c\"\x11\n\x0f\x45ndTurnResponse2\x96\x01\n\x05Turns\x12G\n\x08TakeTurn\x12\x1c.ringhold.v1.TakeTurnRequest\x1a\x1d.ringhold.v1.TakeTurnResponse\x12\x44\n\x07\x45ndTurn\x12\x1b.ringhold.v1.EndTurnRequest\x1a\x1c.ringhold.v1.EndTurnResponseB3\n\x0bringhold.v1B\nTurnsProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*ringhold/api/proto/ringhold/v1/turns.proto\x12\x0bringhold.v1\"\x85\x01\n\x0fTakeTurnRequest\x12\x11\n\tticket_id\x18\x01 \x01(\x0c\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x11\n\tread_keys\x18\x03 \x03(\x0c\x12\x14\n\x0cwritten_keys\x18\x04 \x03(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\x12\x15\n\rfirst_free_of\x18\x06 \x03(\x0c\"L\n\x10TakeTurnResponse\x12\x10\n\x08is_first\x18\x01 \x01(\x08\x12\x17\n\nfirst_free\x18\x02 \x01(\rH\x00\x88\x01\x01\x42\r\n\x0b_first_free\"#\n\x0e\x45ndTurnRequest\x12\x11\n\tticket_id\x18\x01 \x01(\x0c\"\x11\n\x0f\x45ndTurnResponse2\x96\x01\n\x05Turns\x12G\n\x08TakeTurn\x12\x1c.ringhold.v1.TakeTurnRequest\x1a\x1d.ringhold.v1.TakeTurnResponse\x12\x44\n\x07\x45ndTurn\x12\x1b.ringhold.v1.EndTurnRequest\x1a\x1c.ringhold.v1.EndTurnResponseB3\n\x0bringhold.v1B\nTurnsProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,14 +22,14 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ringhold.api.proto.ringhold
 if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['DESCRIPTOR']._options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013ringhold.v1B\nTurnsProtoP\001Z\026ringhold/v1;ringholdv1'
-  _globals['_TAKETURNREQUEST']._serialized_start=59
-  _globals['_TAKETURNREQUEST']._serialized_end=169
-  _globals['_TAKETURNRESPONSE']._serialized_start=171
-  _globals['_TAKETURNRESPONSE']._serialized_end=207
-  _globals['_ENDTURNREQUEST']._serialized_start=209
-  _globals['_ENDTURNREQUEST']._serialized_end=244
-  _globals['_ENDTURNRESPONSE']._serialized_start=246
-  _globals['_ENDTURNRESPONSE']._serialized_end=263
-  _globals['_TURNS']._serialized_start=266
-  _globals['_TURNS']._serialized_end=416
+  _globals['_TAKETURNREQUEST']._serialized_start=60
+  _globals['_TAKETURNREQUEST']._serialized_end=193
+  _globals['_TAKETURNRESPONSE']._serialized_start=195
+  _globals['_TAKETURNRESPONSE']._serialized_end=271
+  _globals['_ENDTURNREQUEST']._serialized_start=273
+  _globals['_ENDTURNREQUEST']._serialized_end=308
+  _globals['_ENDTURNRESPONSE']._serialized_start=310
+  _globals['_ENDTURNRESPONSE']._serialized_end=327
+  _globals['_TURNS']._serialized_start=330
+  _globals['_TURNS']._serialized_end=480
 # @@protoc_insertion_point(module_scope)
