@@ -15,7 +15,7 @@ from .output import OutputFormat, OutputView, show
 from .parsers import checked_output, shared_option
 
 if TYPE_CHECKING:
-    from ..client import AsyncClient, Client
+    from ..client import AsyncClient, Client, ClientConfig
     from ..client._transport.contexts import ConnectionSettings
 
 AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
@@ -59,17 +59,19 @@ class ClientOptions(NamedTuple):
         """A client for the endpoints. Raises InvalidRequest for a wrong one, Unavailable if none of them is a node."""
         if self.shell_client is not None:
             return nullcontext(self.shell_client)
-        from ..client import Client
+        from ..client import Client, ClientConfig
 
-        client, settings = self.new_client(Client), self.connection()
+        client, settings = self.new_client(Client, ClientConfig(diagnostics=True)), self.connection()
         check_endpoints(addresses_of(settings), self.timeout_s, settings.tls)
         return client
 
-    def new_client(self, kind: type[AnyClient]) -> AnyClient:
+    def new_client(self, kind: type[AnyClient], config: "ClientConfig | None" = None) -> AnyClient:
         """A client whose endpoints are not checked. Raises InvalidRequest."""
         settings = self.connection()
         tls = settings.tls or False
-        return kind(addresses_of(settings), tls=tls, token=settings.token_source(), timeout=self.timeout_s)
+        return kind(
+            addresses_of(settings), tls=tls, token=settings.token_source(), timeout=self.timeout_s, config=config
+        )
 
     def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
         """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""

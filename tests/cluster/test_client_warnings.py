@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from support.nodes import run_ringhold
 
-from ringhold import AnyOf, AsyncClient, Between, Client, Conflict, Index, Set
+from ringhold import AnyOf, AsyncClient, Between, Client, ClientConfig, Conflict, Index, RingholdWarning, Set
 from ringhold.api.client._core.retry_state import draw_request_id
 
 pytestmark = pytest.mark.long
@@ -25,7 +25,7 @@ class User:
 
 @pytest.fixture
 def client(shared_one):
-    with Client(shared_one.grpc, timeout=60) as connected:
+    with Client(shared_one.grpc, timeout=60, config=ClientConfig(diagnostics=True)) as connected:
         connected.set(PREFIX + "1", '{"email": "a", "age": 0, "home": {"place": {}, "a.b": 1, "a": {}}}', {"warned": 1})
         yield connected
         connected.delete_range(prefix=PREFIX)
@@ -36,8 +36,8 @@ def client(shared_one):
 @pytest.fixture(autouse=True)
 def patient_probes(monkeypatch):
     """On a busy machine a probe could run out of time, and then there is no warning."""
-    for module in ("_core.hints", "_async.probes", "_blocking.probes"):
-        monkeypatch.setattr(f"ringhold.api.client.{module}.PROBE_TIMEOUT_S", 60)
+    for module in ("_async", "_blocking"):
+        monkeypatch.setattr(f"ringhold.api.client.{module}.diagnostics.SAMPLE_TIMEOUT_S", 60)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def patient_probes(monkeypatch):
 )
 def test_a_write_without_the_unique_index(client, write):
     """The warning points to the program, and a new collection of the same client does not repeat it."""
-    with pytest.warns(UserWarning, match="'warned.email', which does not exist.*ensure_indexes") as caught:
+    with pytest.warns(RingholdWarning, match="'warned.email', which does not exist.*ensure_indexes") as caught:
         write(client.collection(User, prefix=PREFIX))
     assert [each.filename for each in caught] == [__file__]
     write(client.collection(User, prefix=PREFIX))
@@ -62,7 +62,7 @@ async def test_a_unique_index_that_another_process_has_made(client, shared_one):
     client.collection(User, prefix=PREFIX).ensure_indexes()
     async with AsyncClient(shared_one.grpc, timeout=60) as other:
         await other.collection(User, prefix=PREFIX).set("2", User("b"))
-        with pytest.warns(UserWarning, match="has another definition"):
+        with pytest.warns(RingholdWarning, match="has another definition"):
             await other.collection(User, prefix=PREFIX + "other/").set("1", User("c"))
 
 
@@ -74,9 +74,9 @@ def test_a_condition_on_a_name_that_is_no_index(client, method):
         result = getattr(client, method)("warned", where=where, **{"whole_index": True} if "delete" in method else {})
         return list(result) if method == "find" else result
 
-    with pytest.warns(UserWarning, match="'email' in its conditions is not a declared index"):
+    with pytest.warns(RingholdWarning, match="'email' in its conditions is not a declared index"):
         assert not ask(email="a")
-    with pytest.warns(UserWarning, match="got no entries"):
+    with pytest.warns(RingholdWarning, match="got no entries"):
         client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
     assert not any([ask(email="a"), ask(warned=2), ask(**{"warned.age": 1})])
 
@@ -92,14 +92,14 @@ def test_a_collection_raises_an_error_for_such_a_condition(client):
 def test_the_command_line_prints_a_note(shared_one):
     """It has no line of source code."""
     done = run_ringhold("find", "warned", "--where", "email=a", "--endpoints", shared_one.grpc)
-    assert (done.returncode, "UserWarning" in done.stderr) == (0, False)
+    assert (done.returncode, "Warning" in done.stderr) == (0, False)
     assert "note: the query finds nothing, because 'email'" in done.stderr
 
 
 def test_a_dotted_name_that_hides_a_nested_field(client):
     """Other names with dots are ordinary ones."""
     for merge, name in (({"home.city": 1}, "home.city"), ({"home": {"place.x": 1}}, "place.x")):
-        with pytest.warns(UserWarning, match=f"treats '{name}' as a literal name"):
+        with pytest.warns(RingholdWarning, match=f"treats '{name}' as a literal name"):
             client.patch(PREFIX + "1", merge)
     client.patch(PREFIX + "1", {"example.com": 1, "email.old": 1, "home": {"a.b": 2}})
     client.patch(PREFIX + "2", {"other.name": 1}, upsert=True)
@@ -120,7 +120,7 @@ def test_a_number_against_money_as_text(client, count):
     scope = {"prefix": PREFIX, "allow_scan": True}
     assert count(client, filter={"price": {"$gt": Decimal(2)}, "age": 5}, **scope) == 0
     assert count(client, filter={"$or": [{"price": 2}, {"price": "2"}]}, **scope) == 0
-    with pytest.warns(UserWarning, match="as text in 'price'.*Decimal") as caught:
+    with pytest.warns(RingholdWarning, match="as text in 'price'.*Decimal") as caught:
         assert count(client, filter={"price": {"$gt": 1}}, **scope) == 0
     assert [each.filename for each in caught] == [__file__]
     count(client, filter={"price": 1}, **scope)
@@ -133,7 +133,7 @@ def test_the_maximum_of_money_as_text(client):
     meant = {field: {"$max": field} for field in ("price:number", "price:caseless", "email", "age", "zip")}
     client.aggregate(meant, prefix=PREFIX, allow_scan=True)
     for field in ("price", "stock"):
-        with pytest.warns(UserWarning, match=f"write {field}:number"):
+        with pytest.warns(RingholdWarning, match=f"write {field}:number"):
             client.aggregate({"top": {"$max": field}}, prefix=PREFIX, allow_scan=True)
 
 
@@ -152,7 +152,7 @@ def test_a_request_id_without_an_anchor(client, write):
     """An id of the program's own counts once. One that a client has drawn, as InDoubt has it, needs its anchor."""
     own = b"%d" % id(write)
     assert write(client, own) == write(client, own)
-    with pytest.warns(UserWarning, match="without an anchor"):
+    with pytest.warns(RingholdWarning, match="without an anchor"):
         write(client, draw_request_id(Random()))
 
 
@@ -165,14 +165,14 @@ def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
     assert not any([ask("warned", 2), ask("warned_year", "1928"), ask("warned.age", "5"), ask("unused so far", 1)])
     mistakes = [("warned", "1", "by a string"), ("warned_year", 1927, "by a number"), ("warned.aeg", 0, "'warned.age'")]
     for name, value, said in mistakes:
-        with pytest.warns(UserWarning, match=said):
+        with pytest.warns(RingholdWarning, match=said):
             assert not ask(name, value)
         assert not ask(name, value)
 
 
 @pytest.mark.parametrize("selection", [{"start": "1"}, {"value": Between("1", "5")}, {"value": AnyOf("1", "2")}])
 def test_a_range_or_several_values_of_the_wrong_type(client, selection):
-    with pytest.warns(UserWarning, match="by a string"):
+    with pytest.warns(RingholdWarning, match="by a string"):
         assert not client.find("warned", **selection)
 
 
@@ -181,5 +181,14 @@ def test_the_wrong_type_in_a_compound_index(client):
     client.create_index("warned.age", prefix=PREFIX, fields=["zip", "size", "year", "price:number"])
     assert not client.find("warned.age", ("10115", 4, "1928", "2.50"))
     for value, start, said in [(89073, None, "number"), (("1", "3"), None, "string"), (("89073", 3), 1900, "number")]:
-        with pytest.warns(UserWarning, match=f"by a {said}"):
+        with pytest.warns(RingholdWarning, match=f"by a {said}"):
             assert not client.find("warned.age", value, start=start)
+
+
+def test_a_local_client_has_diagnostics_unless_they_are_turned_off(tmp_path):
+    with Client.local(tmp_path, timeout=60, config=ClientConfig(direct=False)) as local:
+        local.set("a", '{"team": "red"}')
+        with pytest.warns(RingholdWarning, match="did you mean 'team'"):
+            local.count(filter={"taem": "red"})
+        with Client.local(tmp_path, timeout=60, config=ClientConfig(diagnostics=False)) as quiet:
+            assert quiet.count(filter={"taem": "red"}) == 0

@@ -357,7 +357,6 @@ def test_a_collection_gets_a_shard_key_later(client):
         orders_of(client, "later", "total").ensure_indexes()
 
 
-@pytest.mark.filterwarnings("ignore:.*got no entries.*receipt")
 def test_copies_keep_their_shards(client, shared_one, orders, tmp_path, monkeypatch, capsysbinary):
     """Those of an export, and of a backup that is restored under another prefix."""
     before, file = stored(client), BytesIO()

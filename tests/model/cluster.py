@@ -33,7 +33,7 @@ from ringhold.node.process.servers import backends_of
 from ringhold.node.server.grpc.services import GrpcMethod
 from ringhold.node.server.methods import METHODS, handlers_of
 
-from .worlds import DEFINITIONS, EXPLICIT_INDEXES, World
+from .worlds import World
 
 SLOW_SYNC_S = (0.004, 0.03)
 CLIENT_DELAY_S = (0.0001, 0.001)
@@ -111,12 +111,9 @@ class Cluster:
             for machine in machines:
                 machine.sync_s = SLOW_SYNC_S
 
-    def client(self) -> AsyncClient:
+    def client(self, **config: Any) -> AsyncClient:
         endpoints = [machine.grpc_address for machine in self._machines.values()]
-        client = AsyncClient(endpoints, config=ClientConfig(direct=False, **self._world.client))
-        for name in (*EXPLICIT_INDEXES, *DEFINITIONS):  # conditions name them on purpose while they have no entries
-            client._sender.suspicions.take("condition", name)
-        return client
+        return AsyncClient(endpoints, config=ClientConfig(direct=False, **self._world.client, **config))
 
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":
         name = address.partition(":")[0]
@@ -124,12 +121,14 @@ class Cluster:
 
 
 @asynccontextmanager
-async def client_of(nodes: int = 1, seed: int = 0, **limits: int) -> AsyncIterator[AsyncClient]:
+async def client_of(
+    nodes: int = 1, seed: int = 0, *, diagnostics: bool = False, **limits: int
+) -> AsyncIterator[AsyncClient]:
     """The client of a new cluster, for a test that runs under virtual time."""
     cluster = Cluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
     with cluster.installed():
         await cluster.start()
-        async with cluster.client() as client:
+        async with cluster.client(diagnostics=diagnostics) as client:
             yield client
     assert not cluster.failures, cluster.failures
 

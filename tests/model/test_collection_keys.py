@@ -125,7 +125,7 @@ async def test_another_spelling_of_a_key_is_neither_taken_for_it_nor_skipped(goo
 )
 @virtual_time
 async def test_a_call_that_sees_no_keys_warns_of_those_of_another_type(call, other):
-    async with client_of() as client:
+    async with client_of(diagnostics=True) as client:
         await client.batch([Set(key, '{"name": "ann"}') for key in ("u/7", "u/8", other)])
         with pytest.warns(UserWarning, match=f"{other}.* is not a valid int"):
             await call(client.collection(User, prefix="u/", key_type=int))

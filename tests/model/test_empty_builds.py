@@ -38,12 +38,10 @@ class Person:
 
 
 @virtual_time
-async def test_a_model_warns_once_and_listings_until_there_are_entries():
+async def test_a_model_does_not_warn_but_listings_do_until_there_are_entries():
     async with client_of(1) as client:
         await store(client, {"r/1": {"city": "Oslo"}})
         people = client.collection(Person, prefix="r/")
-        with pytest.warns(UserWarning, match="got no entries.*ctiy"):
-            await people.ensure_indexes()
         (index,) = await people.ensure_indexes()
         assert (await client.rebuild_index(index.name)).built_empty
         await people.set("2", Person("Rome"))

@@ -15,7 +15,6 @@ from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS
 pytestmark = pytest.mark.filterwarnings(
     "ignore:numbers are stored as text",
     "ignore:.*sampled record",
-    "ignore:nothing is found in index",
     "ignore:.*got no entries",
     "ignore:no matching record has the sort field",
 )

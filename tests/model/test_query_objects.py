@@ -140,7 +140,7 @@ async def test_a_query_without_a_filter_counts_as_the_prefix_does(source):
 
 @virtual_time
 async def test_an_order_by_numbers_that_are_stored_as_text_warns_unless_it_is_right():
-    async with client_of() as client:
+    async with client_of(diagnostics=True) as client:
         for prefix in "abcde":
             for key, price in enumerate(["12.5", "3.5"]):
                 await client.set(f"{prefix}/{key}", f'{{"price": "{price}", "zip": "1234{key}"}}')
@@ -149,7 +149,7 @@ async def test_an_order_by_numbers_that_are_stored_as_text_warns_unless_it_is_ri
         def by(order_by, prefix):
             return client.query({}, prefix=prefix, order_by=order_by)
 
-        for ask in (anext(by("price", "a/")), by("-price", "b/").first(), by("price", "c/").patch_first({"n": 1})):
+        for ask in (anext(by("price", "a/")), by("-price", "b/").first()):
             with pytest.warns(UserWarning, match="stored as text in 'price', so in an order .* price:number"):
                 await ask
         assert (await by("price", "d/").first()).key == b"d/1"

@@ -1,6 +1,7 @@
 """The mistakes that people make in a first draft work, raise a helpful error or warn.
 
-In slips.txt, each line of Python is followed by the start of its outcome, in which " … " stands for any text.
+Correct programs run undisturbed. In slips.txt and correct_programs.txt, each line of Python is followed by the start
+of its outcome, in which " … " stands for any text.
 """
 
 import ast
@@ -10,6 +11,7 @@ import json
 import re
 import time
 import warnings
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime
 from pathlib import Path
@@ -21,9 +23,9 @@ from model.worlds import World
 from support.virtual_time import virtual_time
 
 import ringhold
-from ringhold import AsyncClient, AsyncResults, Index, Patch, RingholdError, Set
+from ringhold import AsyncClient, AsyncResults, Index, Patch, RingholdError, RingholdWarning, Set
 from ringhold.api.client._core.calls import AttemptFailed
-from ringhold.api.client._core.hints import PATCHED_NAMES_MAX, PREFIXES_MAX
+from ringhold.api.client._core.check_history import SCOPES_MAX
 from ringhold.api.errors import error_for
 
 PLAYERS = {
@@ -69,6 +71,15 @@ class Newer:
     point: int = 0
 
 
+@dataclass
+class WithOptional:
+    __indexes__ = (Index("new", "reset_token", "teams"),)
+
+    name: str
+    reset_token: str | None = None
+    teams: int | None = None
+
+
 async def keys(results: AsyncResults[Any]) -> list[str]:
     return [each.key.decode() async for each in results]
 
@@ -110,6 +121,7 @@ def names_for(client: AsyncClient) -> dict[str, Any]:
         "models": client.collection(Player, prefix="player/"),
         "nesting": nesting,
         "newer": client.collection(Newer, prefix="player/"),
+        "optional": client.collection(WithOptional, prefix="player/"),
         "players": players,
         "red": players.query({"team": "red"}),
         "time": time,
@@ -135,96 +147,136 @@ async def outcome_of(line: str, client: AsyncClient) -> str:
             result = await result_of(line, names_for(client))
         except Exception as error:
             return f"{type(error).__name__}: {error}"
+    assert UserWarning not in {each.category for each in caught}, line
     if caught:
         return "warns: " + " / ".join(str(each.message) for each in caught)
     return f"returns: {result!r}"
 
 
-def slips() -> list[tuple[str, str]]:
-    text = Path(__file__).with_name("slips.txt").read_text(encoding="utf-8")
+def rows_of(table: str) -> list[tuple[str, str]]:
+    text = Path(__file__).with_name(table).read_text(encoding="utf-8")
     lines = [each.strip() for each in text.splitlines() if each and not each.startswith("#")]
     return list(zip(lines[::2], lines[1::2], strict=True))
 
 
-@pytest.mark.long
-@virtual_time
-async def test_each_slip_has_its_outcome():
-    """Each gets a new client, because a client gives most warnings only once."""
+@asynccontextmanager
+async def cluster_with_players():
     cluster = Cluster(World(0, 1, has_slow_disks=False, limits={}, constants={}, client={}))
-    wrong = []
     with cluster.installed():
         await cluster.start()
-        async with cluster.client() as owner:
-            await owner.create_index("by_team", prefix="player/", fields=["team"])
-            await reset(owner)
-            for line, expected in slips():
-                cluster.served.clear()
-                async with cluster.client() as client:
-                    outcome = await outcome_of(line, client)
-                if not re.match(".*".join(map(re.escape, expected.split(" … "))), outcome):
-                    wrong.append(f"{line}\n    {outcome}")
-                if "create_index" in line:
-                    await owner.drop_index("new")
-                if re.search("Set|Patch|Delete|Batch|Transact", " ".join(cluster.served)):
-                    await reset(owner)
-    assert not wrong, "\n".join(wrong)
+        async with cluster.client() as client:
+            await client.create_index("by_team", prefix="player/", fields=["team"])
+            await reset(client)
+            cluster.served.clear()
+            yield cluster, client
     assert not cluster.failures
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("table", "diagnostics"), [("slips.txt", True), ("correct_programs.txt", True), ("correct_programs.txt", False)]
+)
+@virtual_time
+async def test_each_line_has_its_outcome(table, diagnostics):
+    """Each gets a new client, because a client gives most warnings only once."""
+    wrong = []
+    async with cluster_with_players() as (cluster, owner):
+        for line, expected in rows_of(table):
+            cluster.served.clear()
+            async with cluster.client(diagnostics=diagnostics) as client:
+                outcome = await outcome_of(line, client)
+            if not re.match(".*".join(map(re.escape, expected.split(" … "))), outcome):
+                wrong.append(f"{line}\n    {outcome}")
+            if "create_index" in line or "ensure_indexes" in line:
+                await owner.drop_index("new")
+            if re.search("Set|Patch|Delete|Batch|Transact", " ".join(cluster.served)):
+                await reset(owner)
+    assert not wrong, "\n".join(wrong)
+
+
+REQUESTS_OF_TWO_CALLS = {
+    'client.find("tag", "sale")': 2,
+    'players.find("by_team", 5, where={"tag": "sale"}, filter={"points": {"$ne": 1}})': 2,
+    'await players.count_matches("by_team", "blue")': 2,
+    'players.scan(filter={"points": 77})': 2,
+    'matching({"deleted": {"$ne": True}})': 2,
+    'await players.query({"team": "blue"}).first()': 2,
+    'players.query(fields=["bonus"], order_by="points")': 2,
+    'await red.aggregate({"total": {"$sum": "bonus"}})': 2,
+    'await client.collection(Player, prefix="numbered/", key_type=int).count()': 2,
+    'await players.patch("ann", {"due": 1, "example.com": 1})': 2,
+    'await matching({"team": "blue"}).delete()': 2,
+    'await matching({"team": {"$ne": "red"}}).delete()': 3,
+    'players.query({"team": "red", "name": "bob"}, order_by="due")': 3,
+}
+
+
+@pytest.mark.long
+@virtual_time
+async def test_by_default_a_correct_call_costs_one_confirmation_at_most():
+    async with cluster_with_players() as (cluster, _):
+        for line, expected in REQUESTS_OF_TWO_CALLS.items():
+            cluster.served.clear()
+            async with cluster.client() as client:
+                for _ in range(2):
+                    await result_of(line, names_for(client))
+            sent = [method for method in cluster.served.elements() if "Topology" not in method]
+            assert len(sent) == expected, line
+
+
+HARMFUL_WRITES = [
+    'await matching({"taem": {"$ne": "red"}}).delete()',
+    'await matching({"taem": None}).patch({"points": 0})',
+    'await matching({"$nor": [{"contact.ctiy": "Oslo"}]}).patch({"contact": None})',
+    'await matching({"points": {"$ne": "9"}}).patch({"points": 0})',
+    'await client.delete_range(start="a", end="z", filter={"taem": {"$nin": ["red"]}})',
+    'await client.delete_matches("by_team", "red", filter={"pionts": {"$not": {"$gt": 0}}})',
+    'await players.query({"team": "red"}, order_by="points desc").patch_first({"team": "blue"})',
+    'await client.collection(Player, prefix="player/", key_type=int).query({"team": "red"}).delete()',
+    'users = declaring(__indexes__=(Index("new", "name", unique=True),)); await users.set("1", users.model("ann"))',
+]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_with_warnings_as_errors_a_harmful_write_is_stopped_every_time():
+    async with cluster_with_players() as (_, client):
+        before = [each async for each in client.scan()]
+        for line in HARMFUL_WRITES * 2:
+            with pytest.raises(RingholdWarning):
+                await result_of(line, names_for(client))
+        assert [each async for each in client.scan()] == before
+
+
+@pytest.mark.long
+@virtual_time
+async def test_no_earlier_or_concurrent_call_lets_a_misspelled_delete_through():
+    async with client_of(diagnostics=True) as client:
+        mistaken = client.query({"taem": {"$ne": "red"}}, prefix="player/", allow_scan=True)
+        assert await mistaken.delete() == 0
+        await reset(client)
+        assert await mistaken.count() == len(PLAYERS)
+        outcomes = await asyncio.gather(mistaken.delete(), mistaken.delete(), return_exceptions=True)
+        assert list(map(type, outcomes)) == [RingholdWarning] * 2
 
 
 @pytest.mark.long
 @virtual_time
 async def test_samples_are_few_and_stay_within_the_shard_and_the_timeout_of_their_call(monkeypatch):
     """So a prefix for each user costs little, and a partition that is down delays no call to another one."""
-    async with client_of() as client:
+    async with client_of(diagnostics=True) as client:
         samples = []
-        query = client._sender.core.query
+        page = client._sender.core.page
 
-        def recorded(request, timeout_s, accept):
-            if not request.criteria.filter:
-                samples.append((request.criteria.hash_tag, timeout_s))
-            return query(request, timeout_s, accept)
+        def recorded(pages, timeout_s):
+            samples.append((pages.request.criteria.hash_tag, timeout_s))
+            return page(pages, timeout_s)
 
-        monkeypatch.setattr(client._sender.core, "query", recorded)
-        for user in range(2 * PREFIXES_MAX):
+        monkeypatch.setattr(client._sender.core, "page", recorded)
+        for user in range(2 * SCOPES_MAX):
             found = client.query({"team": "red"}, prefix=f"{user}/", hash_tag="a", allow_scan=True, timeout=1)
             assert not await found.exists()
-        assert samples == [(b"a", 0.25)] * PREFIXES_MAX
-
-
-@pytest.mark.long
-@virtual_time
-async def test_a_mistaken_patch_warns_before_it_writes():
-    """So with warnings as errors, no record changes."""
-    async with client_of() as client:
-        await reset(client)
-        before = [each async for each in client.scan()]
-        for _ in range(2):
-            with pytest.raises(UserWarning, match="did you mean '-points'"):
-                await client.query({}, order_by="points desc", allow_scan=True).patch_first({"team": "blue"})
-        with pytest.raises(UserWarning, match="did you mean 'points'"):
-            await client.patch("player/ann", add={"pionts": 1})
-        assert [each async for each in client.scan()] == before
-
-
-@pytest.mark.long
-@virtual_time
-async def test_correct_patches_cost_few_reads(monkeypatch):
-    async with client_of() as client:
-        await reset(client)
-        reads = []
-        get_many = client.get_many
-
-        def recorded(keys, timeout):
-            reads.append(keys)
-            return get_many(keys, timeout=timeout)
-
-        monkeypatch.setattr(client, "get_many", recorded)
-        for number, name in enumerate(PLAYERS):
-            await client.patch(f"player/{name}", {"seen": {f"game{number}": True}}, add={"points": 1})
-        assert reads == [[b"player/ann"]]
-        for length in range(2 * PATCHED_NAMES_MAX):
-            await client.patch("words", add={"word" + "s" * length: 1}, upsert=True)
-        assert len(reads) <= PATCHED_NAMES_MAX
+        assert samples == [(b"a", 0.25)] * SCOPES_MAX
 
 
 @pytest.mark.long
@@ -234,12 +286,12 @@ async def test_the_read_before_a_patch_counts_towards_its_timeout(monkeypatch):
         await asyncio.wait([asyncio.Future()], timeout=effect.timeout_s)
         return AttemptFailed(error_for("TIMED_OUT", "no answer"))
 
-    async with client_of() as client:
+    async with client_of(diagnostics=True) as client:
         monkeypatch.setattr(client._sender.connections, "send", unanswered)
         now = asyncio.get_running_loop().time
         for write in (
-            lambda: client.patch("a", {"name": 1}, timeout=4),
-            lambda: client.transact().then(Patch("a", {"team": 1})).commit(timeout=4),
+            lambda: client.patch("a", {"a.b": 1}, timeout=4),
+            lambda: client.transact().then(Patch("a", {"c.d": 1})).commit(timeout=4),
         ):
             started_at = now()
             with pytest.raises(RingholdError):

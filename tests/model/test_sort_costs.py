@@ -125,11 +125,11 @@ async def test_a_field_that_no_record_has_warns():
         assert await keys_of(query(prefix="empty/", order_by="typo")) == []
         calls = [
             query(order_by=["n", "-typo"]).first,
-            partial(query(order_by="typo").patch_first, {"g": 2}),
+            partial(query(order_by="typo2").patch_first, {"g": 2}),
             partial(client.transaction, lambda txn: txn.query({}, prefix="r/{t}", order_by="typo").first()),
         ]
         for call in calls:
-            with pytest.warns(UserWarning, match="no matching record has the sort field 'typo'"):
+            with pytest.warns(UserWarning, match="no matching record has the sort field 'typo"):
                 await call()
 
 

@@ -97,7 +97,7 @@ async def test_any_source_can_be_sorted(limits, monkeypatch):
 
 @virtual_time
 async def test_a_field_is_read_as_an_index_reads_it():
-    async with client_of() as client:
+    async with client_of(diagnostics=True) as client:
         await store(client, {"r/1": {"g": 1, "p": "10"}, "r/2": {"g": 1, "p": "9"}, "r/3": {"g": 1, "p": "11"}})
         query = partial(client.query, prefix="r/", order_by="p")
         begun = query(limit=1)

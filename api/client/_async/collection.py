@@ -41,8 +41,8 @@ from ...errors import (
 from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
+from .._core.call_rules import values_in
 from .._core.declared_indexes import DeclaredIndex
-from .._core.hints import values_in
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.query_pages import criteria_of, query_request
 from .._core.value_codecs import Codec, Model, decoded_results, without_errors
@@ -124,10 +124,10 @@ from .collection_matches import (
     walked,
 )
 from .deprecated import add_to_collection
+from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
-from .probes import warn_of_other_keys
 from .queries import AsyncQuery
 from .run import Result, read_and_write
 from .sender import sender_of
@@ -344,6 +344,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             return found
 
         return ShardSelection(
+            diagnostics=AsyncDiagnostics(self.client, filter=wire.CheckedFilter()),
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),
             may_match=None if wanted.is_plain else wanted.may_match,
@@ -681,7 +682,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         check_options(given, ModelRangeOptions.__optional_keys__)
         options, wanted = self._range(given)
         self._namespace._select(options)
-        await warn_of_other_keys(self.client, self._keys)
+        await AsyncDiagnostics(self.client).check_key_type(self._keys, before_write=False)
         count = partial(self.client.count, **options)
         if wanted.sent is None:
             return await count()
@@ -697,7 +698,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         check_options(given, ModelRangeOptions.__optional_keys__)
         options, wanted = self._range(given)
         wanted.check_for_changes()
-        await warn_of_other_keys(self.client, self._keys)
+        await AsyncDiagnostics(self.client).check_key_type(self._keys, before_write=True)
         if wanted.sent is not None:
             options["filter"] = wanted.sent
         if wanted.is_plain:
@@ -892,10 +893,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
     def _stored_query(self, **arguments: Any) -> AsyncQuery[Record]:
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""
-        if isinstance(text := arguments.get("filter"), str):
-            arguments["filter"] = wire.CheckedFilter(text)
         results = self.client.query(**arguments)
-        results._explain_none = None
+        results._diagnostics.has_model = True
         results._set_selects_all(False)  # the client may test more than it sends
         return results
 
@@ -1032,6 +1031,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             raise TypeError('name must be an index name: to delete by a filter, use delete_range(prefix="", filter=…)')
         query, wanted = await self._checked_query(name, value, options)
         wanted.check_for_changes()
+        await self._indexes.before_query(options.get("timeout"), writes=True)
         await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
         entries = self._selected_entries(name, options, query)
         if wanted.is_plain and entries.is_plain:
@@ -1139,8 +1139,6 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._indexes.named(other): wanted for other, wanted in where.items()}
-        for other in conditions:  # `check_existence` raises an error where the client would warn
-            sender_of(self.client).suspicions.take("condition", other.definition.name)
         own = value if isinstance(value, NoDefault) else index.selection(value)
         others = {other: other.selection(wanted) for other, wanted in conditions.items()}
         query = {

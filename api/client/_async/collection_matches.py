@@ -16,13 +16,13 @@ from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
-from .._core.hints import MOVING_RECORDS
 from .._models.model_filters import text_of
 from .._models.model_indexes import ModelIndex
 from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
+from .paging import MOVING_RECORDS
 from .sender import sender_of
 
 if TYPE_CHECKING:

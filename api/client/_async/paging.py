@@ -9,6 +9,7 @@ from ..._internal.arguments import (
     Duration,
 )
 from ..._internal.indexes.index_values import decode_index_value
+from ..._internal.program_warnings import warn_program
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
@@ -29,6 +30,11 @@ from ..results import (
     ValueCount,
 )
 from .sender import AsyncSender
+
+MOVING_RECORDS = (
+    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
 
 PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
 PAUSE_S_MAX = 1.0
@@ -63,9 +69,6 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
 def warn_of_moving_records(sender: AsyncSender) -> None:
     """For a count of several pages."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
-        from ..._internal.program_warnings import warn_program
-        from .._core.hints import MOVING_RECORDS
-
         warn_program(MOVING_RECORDS)
 
 

@@ -1,6 +1,7 @@
 """The object of a query whose index the cluster chooses. See docs/guide/queries.md."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
@@ -9,10 +10,11 @@ from ..._internal.arguments import Duration, check_bool
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
-from .._core.routing import Routing
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
+from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults, Item
+from .paging import warn_of_moving_records
 from .query_actions import AsyncActions
 
 if TYPE_CHECKING:
@@ -23,9 +25,6 @@ if TYPE_CHECKING:
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
-OnOrdered: TypeAlias = Callable[[Sequence[str], Sequence[Any]], Awaitable[None]]
-"""Gets the order and the matches of a page, and may warn."""
-
 
 class AsyncQuery(AsyncResults[Item]):
     """An iterator over the records that match a filter. Its methods run the query again without advancing it."""
@@ -33,7 +32,7 @@ class AsyncQuery(AsyncResults[Item]):
     _anew: "Callable[..., AsyncQuery[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
-    _page_checks: tuple[Callable[[list[Any]], Awaitable[None]], ...] = ()
+    _diagnostics: AsyncDiagnostics
 
     def __init__(
         self,
@@ -41,12 +40,10 @@ class AsyncQuery(AsyncResults[Item]):
         pages: "QueryPages",
         page_token: str | None,
         send: Send,
-        routing: Routing,
         actions: AsyncActions,
-        on_long_count: Callable[[], None],
-        on_ordered: OnOrdered,
+        diagnostics: AsyncDiagnostics,
     ) -> None:
-        super().__init__(pages, partial(fetch_page, send, pages))
+        super().__init__(pages, partial(fetch_page, send, pages, diagnostics))
         self._convert = lambda match: match.record
         self._query_pages = pages
         self._request = QueryRequest()
@@ -56,12 +53,8 @@ class AsyncQuery(AsyncResults[Item]):
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
         self._send = send
-        self._routing = routing
         self._actions = actions
-        self._on_long_count = on_long_count
-        self._on_ordered = on_ordered
-        if self._request.order_by:
-            self._after_each_page(partial(check_order, on_ordered, self._request))
+        self._diagnostics = diagnostics
         self._count: Callable[[], Awaitable[int]] | None = None
         """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
@@ -96,13 +89,10 @@ class AsyncQuery(AsyncResults[Item]):
             page: QueryResponse = await self._send(request, lambda response, _matches=(): response)
             count += page.count
             if not page.next_page_token:
-                if not count:
-                    await self._end()
-                for check in self._page_checks:
-                    await check([])
+                await self._diagnostics.after_result(count)
                 return count
             if not request.page_token:
-                self._on_long_count()
+                warn_of_moving_records(self._diagnostics.sender)
             request.page_token = page.next_page_token
 
     async def delete(self) -> int:
@@ -112,7 +102,7 @@ class AsyncQuery(AsyncResults[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
+        with self._acting_on_matches(writes=True):
             deleted = await self._actions.delete()
             if not deleted:
                 await self._end()
@@ -131,7 +121,7 @@ class AsyncQuery(AsyncResults[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=not options.get("dry_run")):
+        with self._acting_on_matches(writes=not options.get("dry_run")):
             return await self._actions.patch(changes, options)
 
     async def patch_first(
@@ -156,7 +146,7 @@ class AsyncQuery(AsyncResults[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        with acting_on_matches(self._routing, self._request.criteria.prefix, writes=True):
+        with self._acting_on_matches(writes=True):
             return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, given))
 
     async def aggregate(
@@ -180,7 +170,7 @@ class AsyncQuery(AsyncResults[Item]):
         """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""
         pages = self._query_pages.explaining(copy(self._request))
         pages.begin(self._page_token)
-        while await fetch_page(self._send, pages) is not None:
+        while await fetch_page(self._send, pages, self._diagnostics) is not None:
             pass
         assert pages.explanation is not None, "there is always a first page"
         return pages.explanation
@@ -219,21 +209,14 @@ class AsyncQuery(AsyncResults[Item]):
             pages=self._query_pages.restarted(request),
             page_token=self._page_token,
             send=self._send,
-            routing=self._routing,
             actions=self._actions,
-            on_long_count=self._on_long_count,
-            on_ordered=self._on_ordered,
+            diagnostics=self._diagnostics,
         )
         results._convert = self._convert
-        results._explain_none = self._explain_none
-        for check in self._page_checks:
-            results._warn_by(check)
         return results
 
-    def _warn_by(self, check: Callable[[list[Any]], Awaitable[None]]) -> None:
-        """From now on calls `check` with each page, also for `first`. A count has an empty page."""
-        self._page_checks += (check,)
-        self._after_each_page(check)
+    def _acting_on_matches(self, *, writes: bool) -> AbstractContextManager[None]:
+        return acting_on_matches(self._diagnostics.sender.core.routing, self._request.criteria.prefix, writes=writes)
 
     def _order_and_window(self) -> dict[str, bool]:
         """By the arguments of `query`: whether each is given."""
@@ -260,13 +243,9 @@ class AsyncQuery(AsyncResults[Item]):
         return self
 
     def _sent_through(self, wrapper: Callable[..., Awaitable[Any]]) -> None:
-        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it.
-
-        Their models choose the conversions of an order, so `on_ordered` is no longer called.
-        """
-        self._page_checks = ()
+        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
         self._send = partial(wrapper, self._send)
-        self._fetch = partial(fetch_page, self._send, self._query_pages)
+        self._fetch = partial(fetch_page, self._send, self._query_pages, self._diagnostics)
 
 
 def check_names(method: str, options: Mapping[str, object], known: frozenset[str]) -> None:
@@ -275,14 +254,10 @@ def check_names(method: str, options: Mapping[str, object], known: frozenset[str
         raise TypeError(f"{method}() of a query has no option {min(unknown)!r}; it has {', '.join(sorted(known))}")
 
 
-async def check_order(on_ordered: OnOrdered, request: QueryRequest, page: list[Any]) -> None:
-    if page:
-        await on_ordered(request.order_by, page)
-
-
-async def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:
+async def fetch_page(send: Send, pages: "QueryPages", diagnostics: AsyncDiagnostics) -> list[Any] | None:
     if pages.next_request() is None:
         return None
     items: list[Any] = await send(pages.request, pages.accept)
-    pages.issue_warnings()
+    await diagnostics.relay(pages.new_warnings(), pages.request.order_by)
+    await diagnostics.after_page(pages.request, items)
     return items

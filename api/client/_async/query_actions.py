@@ -3,17 +3,18 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
+from ..._internal.program_warnings import warn_after_write
 from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
 from ..operations import EDIT_NAMES, Patch
 from ..results import Record
-from .field_warnings import Selection, check_filter, check_patch_by_filter
+from .diagnostics import AsyncDiagnostics
 from .paging import delete_pages
-from .query_warnings import check_order_of_patch
 from .sender import AsyncSender, sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
+    from .client import AsyncClient
 
 
 class AsyncActions(Protocol):
@@ -44,9 +45,11 @@ class AsyncStoredActions:
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
 
-    def __init__(self, *, selection: Selection, criteria: Criteria, timeout_s: float) -> None:
-        self._selection = selection
-        self._client = selection.client
+    def __init__(
+        self, *, client: "AsyncClient", diagnostics: AsyncDiagnostics, criteria: Criteria, timeout_s: float
+    ) -> None:
+        self._diagnostics = diagnostics
+        self._client = client
         self._criteria = criteria
         self._timeout_s = timeout_s
 
@@ -65,7 +68,7 @@ class AsyncStoredActions:
         return bool(self._criteria.filter)
 
     async def delete(self) -> int:
-        await check_filter(self._selection)
+        await self._diagnostics.before_bulk_write()
         return await delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
 
     async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
@@ -84,14 +87,11 @@ class AsyncStoredActions:
         patch._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        selection = self._selection._replace(timeout=timeout)
-        await check_patch_by_filter(selection, patch)
-        await check_order_of_patch(selection, request)
+        await self._diagnostics.before_patch_first(patch, order_by)
         record, warnings = await self._sender.run(call)
-        for message in warnings:
-            from ..._internal.program_warnings import warn_after_write  # a program without warnings starts faster
-
-            warn_after_write(message)
+        await self._diagnostics.relay(warnings, order_by, warn_after_write)
+        if record is None:
+            await self._diagnostics.after_result(record)
         if record is None or self._decoded is None:
             return record
         try:

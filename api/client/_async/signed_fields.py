@@ -1,23 +1,15 @@
 """Keeps a field such as "-priority" from being misread: before feature level 5, its sign was part of its name."""
 
-import json
-import re
-from typing import TYPE_CHECKING
-
 from ....ring.feature_levels import DESCENDING_LEVEL
 from ..._internal.arguments import Duration
-from ..._internal.indexes.index_definitions import POSITION_RULES, SIGNED_RULES, needs_sign, without_sign
+from ..._internal.indexes.index_definitions import POSITION_RULES, needs_sign, without_sign
 from ..._internal.indexes.selections import requested_definition
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, ListDefinitionsRequest, RebuildIndexRequest
-from .._core.declared_indexes import DeclaredIndex, definition_of, listing_of
+from .._core.declared_indexes import definition_of, listing_of
 from .._core.earlier_nodes import HOW_TO_UPGRADE
-from .field_warnings import Selection, sample_values
 from .sender import AsyncSender
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
 
 
 async def fit_signs_to_cluster(
@@ -43,24 +35,3 @@ async def fit_signs_to_cluster(
         details = {"needed_level": str(DESCENDING_LEVEL), "feature_level": str(level)}
         raise error_for(Reason.FEATURE_NOT_ENABLED, message, details)
     sent.fields[:] = list(map(without_sign, sent.fields))
-
-
-async def warn_of_ignored_signs(client: "AsyncClient", index: DeclaredIndex) -> None:
-    """Warns if an index reads a field named "-x", although the records suggest that "x" descending is meant."""
-    if index.rules >= SIGNED_RULES or not any(each.startswith("-") for each in index.fields):
-        return
-    from ..._internal.program_warnings import warn_program
-
-    sample = await sample_values(Selection(client, None, index.prefix))
-    for path in (field.path for field in definition_of(index).fields):
-        if re.fullmatch(r"-\w[\w.]*", path) and _occurs(path[1:], sample) and not _occurs(path, sample):
-            warn_program(
-                f"index {index.name!r} reads a field named {path!r}, and is not sorted by {path[1:]!r}. "
-                "For a descending field, create an index with another name, or drop this one first"
-            )
-
-
-def _occurs(path: str, sample: list[bytes]) -> bool:
-    from ..._internal.filters.parsing import parse_filter  # a program without filters starts faster
-
-    return any(map(parse_filter(json.dumps({path: {"$exists": True}})).matches, sample))

@@ -17,7 +17,7 @@ from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
 from ..operations import Set
 from ..results import Record
-from .field_warnings import Selection, check_filter, has_negation
+from .diagnostics import AsyncDiagnostics
 from .iterators import Item
 from .queries import Send
 from .sender import AsyncSender
@@ -33,14 +33,14 @@ class ShardSelection:
     """A query in the terms of the nodes, as a view or a collection has put it.
 
     `converter` makes the function that converts the records of one answer. Those that fail `may_match` are left out.
-    `through` gets the function that sends, and its arguments. `unchecked` is set if no model has checked the filter.
+    `through` gets the function that sends, and its arguments.
     """
 
     request: QueryRequest
     converter: Callable[[], Convert]
+    diagnostics: AsyncDiagnostics
     may_match: Callable[[Record], bool] | None = None
     through: Callable[[Send, QueryRequest, Callable[..., Any]], Awaitable[Any]] | None = None
-    unchecked: Selection | None = None
 
 
 class AsyncTransactionQuery(AsyncIterator[Item]):
@@ -133,12 +133,8 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
             page: QueryResponse = await (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
-        for message in page.warnings:
-            warn_program(message)
-        unchecked = self._selection.unchecked
-        found_nothing = not (page.records or page.count)
-        if unchecked is not None and (found_nothing or has_negation(unchecked.filter)):
-            await check_filter(unchecked, found_nothing=found_nothing)
+        await self._selection.diagnostics.relay(page.warnings, request.order_by)
+        await self._selection.diagnostics.after_result(page.records or page.count)
         return page
 
     async def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:

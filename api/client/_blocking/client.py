@@ -3,7 +3,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from functools import partial
+from dataclasses import replace
 from os import PathLike
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
@@ -41,6 +41,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
+from .._core.call_rules import check_prefix, check_watch
 from .._core.client_core import query_pages_module
 from .._core.config import ClientConfig
 from .._core.declared_indexes import (
@@ -54,7 +55,6 @@ from .._core.declared_indexes import (
     rebuild_request,
     rebuilt_index,
     running_successor,
-    warn_if_built_empty,
     warn_of_other_zones,
 )
 from .._core.earlier_nodes import needs_later_rules, require_later_rules
@@ -105,20 +105,7 @@ from ..results import (
     WithPrevious,
 )
 from .admin import Admin
-from .field_warnings import (
-    Selection,
-    check_aggregate,
-    check_filter,
-    check_index_fields,
-    check_page,
-    check_patches,
-    check_prefix,
-    explain_no_records,
-    has_negation,
-    index_selection,
-    sample_values,
-    selection_of,
-)
+from .diagnostics import Diagnostics, LookupDiagnostics, diagnostics_of
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .paging import (
@@ -130,20 +117,12 @@ from .paging import (
     index_listing,
     next_page,
     value_counts,
-    warn_of_moving_records,
 )
 from .queries import Query
 from .query_actions import StoredActions
-from .query_warnings import (
-    check_watch,
-    explain_index_name,
-    explain_missing_index,
-    explain_no_entries,
-    explain_no_matches,
-    explain_order,
-)
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result, read_and_write
+from .sampler import Scope
 from .sender import Sender
 from .transact import Transaction
 from .view import View
@@ -220,6 +199,9 @@ class Client:
         """
         from ....node.local.directory import DIRECTORIES
 
+        config = config or ClientConfig()
+        if isinstance(config, ClientConfig) and config.diagnostics is None:
+            config = replace(config, diagnostics=True)
         lease = DIRECTORIES.lease(path)
         with ExitStack() as on_failure:
             on_failure.callback(lease.release)
@@ -610,7 +592,7 @@ class Client:
         )
         sender = self._sender
         call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
-        call.spend(check_patches(self, (mutation,), timeout))
+        call.spend(Diagnostics(self, timeout=timeout).before_patches([mutation]))
         return sender.run(call)
 
     def touch(
@@ -657,7 +639,9 @@ class Client:
     def transact(self) -> Transaction:
         """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
         self._sender.connections.check_usable()
-        return Transaction(self._sender.core, self._sender.run)._checked_by(partial(check_patches, self))
+        return Transaction(self._sender.core, self._sender.run)._checked_by(
+            lambda operations, timeout: Diagnostics(self, timeout=timeout).before_patches(operations)
+        )
 
     def resolve(
         self,
@@ -703,7 +687,7 @@ class Client:
         check_bool("raise_on_error", raise_on_error)
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):
-            check_patches(self, operations, timeout)
+            Diagnostics(self, timeout=timeout).before_patches(operations)
         results = self._sender.batch(operations, request_id, timeout)
         return without_errors(results) if raise_on_error else results
 
@@ -794,13 +778,16 @@ class Client:
         )
         pages.begin(page_token)
         matches: Matches[Any] = Matches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
-        if where:
-            matches._after_empty_page(lambda: explain_no_matches(self, where))
-        if not (page_token or allow_partial or pages.stale or limit == 0):  # a probe needs the leaders
-            selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
-            matches._explain_none = lambda: explain_no_entries(selection, name, value, start, end)
-            if filter and has_negation(filter):
-                matches._after_each_page(lambda _: check_filter(selection))
+        if self._sender.core.config.diagnostics and not (page_token or allow_partial or pages.stale or limit == 0):
+            options = {
+                "start": start,
+                "end": end,
+                "where": where,
+                "filter": filter,
+                "hash_tag": hash_tag,
+                "timeout": timeout,
+            }
+            matches._diagnose(LookupDiagnostics(self, name, value, options))
         return matches
 
     def query(
@@ -842,22 +829,16 @@ class Client:
             query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
         )
         timeout_s = self._sender.core.call_timeout_s(timeout)
-        text = filter if isinstance(filter, wire.CheckedFilter) else criteria.filter
-        selection = Selection(self, text, criteria.prefix, hash_tag, timeout)
-        results: Query[Record] = Query(
+        diagnostics = diagnostics_of(self, criteria, timeout)
+        diagnostics.has_model = isinstance(filter, wire.CheckedFilter)
+        diagnostics.may_sample = not (page_token or limit == 0 or pages.stale)
+        return Query(
             pages=pages,
             page_token=page_token,
-            routing=self._sender.core.routing,
-            on_long_count=partial(warn_of_moving_records, self._sender),
-            on_ordered=partial(explain_order, selection),
-            actions=StoredActions(selection=selection, criteria=criteria, timeout_s=timeout_s),
+            diagnostics=diagnostics,
+            actions=StoredActions(client=self, diagnostics=diagnostics, criteria=criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
         )
-        if not (page_token or limit == 0 or consistency == "stale"):  # a probe needs all leaders
-            results._explain_none = partial(explain_no_records, selection)
-            if request.fields or has_negation(criteria.filter):
-                results._warn_by(partial(check_page, selection, request.fields))
-        return results
 
     def aggregate(
         self,
@@ -882,21 +863,13 @@ class Client:
         and InvalidRequest if there are more than `groups_max` groups (10,000 by default).
         """
         from ..._internal.aggregates.notation import NamedAggregation
-        from .._core.numeric_texts import ordered_texts, warn_of_ordered_texts
         from .._core.query_pages import criteria_of
         from .aggregates import fetch_aggregate
 
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
         aggregate = fetch_aggregate(self._sender, criteria, named, groups_max, timeout)
-        selection = selection_of(self, criteria, timeout)
-        for path, result in ordered_texts(named, aggregate):
-            if self._sender.suspicions.take("ordered text", (criteria.prefix, path)):
-                warn_of_ordered_texts(path, result, sample_values(selection))
-        if aggregate.total.count:
-            check_aggregate(selection, named, aggregate)
-        else:
-            explain_no_records(selection)
+        diagnostics_of(self, criteria, timeout).after_aggregate(named, aggregate)
         return aggregate
 
     @overload
@@ -953,10 +926,7 @@ class Client:
         pages.begin(page_token)
         results: Results[Any] = Results(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start or after, end))
-            results._explain_none = partial(explain_no_records, selection)
-            if has_negation(filter):
-                results._after_each_page(lambda _: check_filter(selection))
+            results._diagnose(Diagnostics(self, Scope(prefix, start=start or after, end=end), filter, timeout))
         return results
 
     def count(
@@ -977,11 +947,7 @@ class Client:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count for page in all_pages(self._sender, request, timeout)])
-        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
-        if not count:
-            explain_no_records(selection)
-        elif has_negation(filter):
-            check_filter(selection)
+        Diagnostics(self, Scope(prefix, start=start, end=end), filter, timeout).after_result(count)
         return count
 
     def count_matches(
@@ -1002,13 +968,15 @@ class Client:
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
         count: int = sum([page.count for page in counted_entries(self._sender, request, timeout)])
-        if where and not count:
-            explain_no_matches(self, where)
-        selection = Selection(self, filter, None, hash_tag, timeout, index_name=name)
-        if not count:
-            explain_no_entries(selection, name, value, start, end)
-        elif has_negation(filter):
-            check_filter(selection)
+        options = {
+            "start": start,
+            "end": end,
+            "where": where,
+            "filter": filter,
+            "hash_tag": hash_tag,
+            "timeout": timeout,
+        }
+        LookupDiagnostics(self, name, value, options).after_result(count)
         return count
 
     def count_by_value(
@@ -1021,13 +989,8 @@ class Client:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
-        selection = index_selection(self, name, options)
-        if not (counts := value_counts(counted_entries(self._sender, request, options.get("timeout")))):
-            explain_no_matches(self, options.get("where"))
-            if not options.get("hash_tag"):  # the probe needs all leaders
-                explain_index_name(selection, name, value)
-        if not counts or has_negation(selection.filter):
-            check_filter(selection)
+        counts = value_counts(counted_entries(self._sender, request, options.get("timeout")))
+        LookupDiagnostics(self, name, value, options).after_result(counts)
         return counts
 
     def explain_query(
@@ -1079,12 +1042,11 @@ class Client:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        selection = index_selection(self, name, options, request.key_prefix)
-        check_filter(selection)
-        if not (count := delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))):
-            explain_no_matches(self, options.get("where"))
-            if not options.get("hash_tag"):  # the probe needs all leaders
-                explain_index_name(selection, name, value)
+        diagnostics = LookupDiagnostics(self, name, value, options, request.key_prefix)
+        diagnostics.before_bulk_write()
+        count = delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
+        if not count:
+            diagnostics.after_result(count)
         return count
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
@@ -1133,11 +1095,11 @@ class Client:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        selection = Selection(self, filter, prefix, timeout=timeout, key_range=(start, end))
-        check_filter(selection)
+        diagnostics = Diagnostics(self, Scope(prefix, start=start, end=end), filter, timeout)
+        diagnostics.before_bulk_write()
         count = delete_pages(self._sender, request, timeout_s)
         if not count:
-            explain_no_records(selection)
+            diagnostics.after_result(count)
         return count
 
     def create_index(
@@ -1167,7 +1129,7 @@ class Client:
         Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
         if the name is in use.
         """
-        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+        from .signed_fields import fit_signs_to_cluster  # most programs start faster without it
 
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
@@ -1183,14 +1145,9 @@ class Client:
             index = index_after_pause(self._sender, name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
-        self._sender.suspicions.note_index(name, sent.fields)
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
         if rules is None:
-            warn_of_ignored_signs(self, index)
-            if wait and response.is_new:
-                warn_if_built_empty(index)
-            if response.is_new:
-                check_index_fields(self, index)
+            Diagnostics(self).after_declaring(index, fields, is_new=response.is_new)
         return index
 
     def rebuild_index(
@@ -1212,7 +1169,7 @@ class Client:
 
         Raises ChangeRefused if the index does not exist or is already being rebuilt with a different definition.
         """
-        from .signed_fields import fit_signs_to_cluster, warn_of_ignored_signs  # most programs start faster without it
+        from .signed_fields import fit_signs_to_cluster  # most programs start faster without it
 
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
@@ -1220,16 +1177,15 @@ class Client:
         response = self._sender.run(self._sender.core.repeatable_change(request, timeout))
         begun = declared_index_of(response.index)
         wanted = begun.successor or begun
-        warn_of_ignored_signs(self, wanted)
         if not wait:
+            Diagnostics(self).after_declaring(wanted, fields, is_new=fields is not None)
             return begun
         index: DeclaredIndex | None = begun
         pauses = iter(PAUSES_S)
         while running_successor(index, wanted.id):
             index = index_after_pause(self._sender, name, pauses, timeout)
         rebuilt = rebuilt_index(wanted, index)
-        if fields is not None:
-            warn_if_built_empty(rebuilt)
+        Diagnostics(self).after_declaring(rebuilt, fields, is_new=fields is not None)
         return rebuilt
 
     def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
@@ -1237,8 +1193,6 @@ class Client:
         response = self._sender.run(
             self._sender.core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout)
         )
-        if not response.existed:
-            explain_missing_index(self, name, timeout)
         return bool(response.existed)
 
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
@@ -1247,8 +1201,6 @@ class Client:
         response = self._sender.run(
             self._sender.core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout)
         )
-        if not response.existed:
-            explain_missing_index(self, name, timeout)
         pauses = iter(PAUSES_S)
         while wait and response.existed:
             index = index_after_pause(self._sender, name, pauses, timeout)
@@ -1287,7 +1239,9 @@ class Client:
         if not isinstance(token, bytes | None):
             raise wrong_type("token", "bytes", token)
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
-        check_watch(self, request)
+        check_watch(request.key, request.prefix)
+        if request.HasField("index"):
+            LookupDiagnostics(self, request.index.name, None, {}).after_result([])
         has_present = check_bool("with_present", with_present) and not token
         sender = self._sender  # the watch's position is valid only in this sender's cluster
         watch = Watch[bytes](

@@ -22,7 +22,8 @@ from ...errors import (
     format_key,
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
-from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood, warn_if_built_empty
+from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
+from .._core.wire import CheckedTuple
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, misplacement
 from .._models.model_declarations import indexes_of_model
@@ -32,8 +33,8 @@ from .._models.model_shards import CollectionKeys, ShardedKeys
 from .._models.model_times import ZonedField, ordering_times
 from .._models.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
+from .diagnostics import Diagnostics
 from .paging import index_listing
-from .probes import warn_of_missing_unique, warn_of_other_keys
 from .queries import Send
 from .run import Result
 from .sender import Sender, sender_of
@@ -115,7 +116,7 @@ class CollectionIndexes:
             return self._client.create_index(
                 name,
                 prefix=index.definition.prefix,
-                fields=fields,
+                fields=CheckedTuple(fields),
                 unique=index.definition.unique,
                 wait=wait,
                 timeout=timeout,
@@ -151,7 +152,7 @@ class CollectionIndexes:
         return [
             self._client.rebuild_index(
                 each.definition.name,
-                fields=each.requested_fields(LATEST_RULES),
+                fields=CheckedTuple(each.requested_fields(LATEST_RULES)),
                 prefix=self._keys.indexed_prefix,
                 unique=each.definition.unique,
                 filter=each.definition.filter_text or {},
@@ -233,7 +234,7 @@ class CollectionIndexes:
         The indexes may have changed since they were listed, or since the page token of the call was made.
         A call that changes records must warn before it does. Its `probe` only reads, and is refused if no index serves.
         """
-        self.before_query(timeout)
+        self.before_query(timeout, writes=probe is not None)
         is_widened = selection.filter.is_widened
         chosen = self._with_recent(selection, timeout) if is_widened else selection
         refusals: dict[str | None, InvalidRequest] = {}
@@ -272,18 +273,15 @@ class CollectionIndexes:
             while (page := records._next_page()) is not None:
                 missed.add(page)
         missed.warn()
-        for name in built:
-            if not missed.has_any_of(name):  # that warning is more precise
-                warn_if_built_empty(existing[self._indexes[name].definition.name])
 
     def before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing."""
         if unsure := [it for it in self._unique_indexes if it not in self._known_to_exist]:
-            warn_of_missing_unique(self._client, self._keys.model, unsure)
+            Diagnostics(self._client).check_unique_indexes(self._keys.model, unsure)
 
-    def before_query(self, timeout: Duration | None) -> None:
+    def before_query(self, timeout: Duration | None, *, writes: bool = False) -> None:
         """Raises Conflict if the records are not under the keys at which a query will look for them."""
-        warn_of_other_keys(self._client, self._keys)
+        Diagnostics(self._client).check_key_type(self._keys, before_write=writes)
         if not self._trusts_keys:
             self._check_keys(timeout)
             self._trusts_keys = True

@@ -5,11 +5,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
+from ..._internal.program_warnings import warn_program
 from .._core.pages import Pages
 from ..results import (
     Found,
     Match,
 )
+from .diagnostics import Diagnostics
 
 Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
 
@@ -26,8 +28,7 @@ class Results(Iterator[Item]):
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the program has not."""
         self._token_of_ahead: str | None = None
-        self._explain_none: Callable[[], None] | None = None
-        """Is called if there turn out to be no results, and may warn."""
+        self._diagnostics: Diagnostics | None = None
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pages}>"
@@ -74,8 +75,6 @@ class Results(Iterator[Item]):
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
         if self._pages.is_unread_page:
-            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
-
             warn_program("next_page_token was read before the results, so it repeats this page: iterate first")
         return self._next_token()
 
@@ -122,13 +121,22 @@ class Results(Iterator[Item]):
         self._fetch = checked_page
 
     def _after_empty_page(self, check: Callable[[], None]) -> None:
-        """From now on calls `check` after each page without results. The client uses it."""
+        """From now on calls `check` after each page without results. Collections use it."""
 
         def check_if_empty(page: list[Any]) -> None:
             if not page:
                 check()
 
         self._after_each_page(check_if_empty)
+
+    def _diagnose(self, diagnostics: Diagnostics) -> None:
+        def check_results(page: list[Any]) -> None:
+            if page:
+                diagnostics.after_result(page)
+
+        self._diagnostics = diagnostics
+        if diagnostics.is_enabled:
+            self._after_each_page(check_results)
 
     def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
@@ -147,8 +155,8 @@ class Results(Iterator[Item]):
         return rest
 
     def _end(self) -> None:
-        if self._explain_none is not None and not self._has_results:
-            self._explain_none()
+        if self._diagnostics is not None and not self._has_results:
+            self._diagnostics.after_result([])
 
     def __next__(self) -> Item:
         if self._ahead:

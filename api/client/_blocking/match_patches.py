@@ -18,7 +18,7 @@ from .._core.match_patches import PatchRun, request_without_edits
 from .._models.models import ModelMismatch
 from ..operations import EDIT_NAMES, Fields, Filter, Patch, PatchMatchesOptions, Set
 from ..results import Record, RequestOutcome
-from .field_warnings import check_patch_by_filter, selection_of
+from .diagnostics import diagnostics_of
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -187,6 +187,12 @@ def patch_matches(
     edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
     patch = Patch(b"", merge, **edits)
     patch._fill_edits(request.edits)
-    if not request.page_token:
-        check_patch_by_filter(selection_of(client, request.criteria, options.get("timeout")), patch)
-    return MatchPatches(client=client, request=request, options=options, key_prefix=key_prefix).run()
+    patches = MatchPatches(client=client, request=request, options=options, key_prefix=key_prefix)
+    if request.page_token:
+        return patches.run()
+    diagnostics = diagnostics_of(client, request.criteria, options.get("timeout"))
+    diagnostics.before_bulk_write(patch)
+    count = patches.run()
+    if not count:
+        diagnostics.after_result(count)
+    return count

@@ -10,6 +10,7 @@ from ..._internal.arguments import (
     Duration,
 )
 from ..._internal.indexes.index_values import decode_index_value
+from ..._internal.program_warnings import warn_program
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
@@ -30,6 +31,11 @@ from ..results import (
     ValueCount,
 )
 from .sender import Sender
+
+MOVING_RECORDS = (
+    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
 
 PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
 PAUSE_S_MAX = 1.0
@@ -64,9 +70,6 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
 def warn_of_moving_records(sender: Sender) -> None:
     """For a count of several pages."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
-        from ..._internal.program_warnings import warn_program
-        from .._core.hints import MOVING_RECORDS
-
         warn_program(MOVING_RECORDS)
 
 

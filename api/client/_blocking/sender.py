@@ -12,6 +12,7 @@ from ..._internal.redirects import Target
 from ...errors import RingholdError
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
+from .._core.check_history import CheckHistory
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
@@ -25,7 +26,6 @@ from .flow import run_in_flow
 from .run import Result
 
 if TYPE_CHECKING:
-    from .._core.hints import Suspicions
     from .turns import Turn, Turns
 
 
@@ -67,6 +67,7 @@ class Sender:
         )
         self.lease: NodeLease | None = None
         self.on_call: Callable[[Sequence[str]], None] | None = None
+        self.check_history = CheckHistory()
         self._is_closed = False
         self._is_suspended = False
         self._target: Target | None = None
@@ -82,13 +83,6 @@ class Sender:
     def recent_indexes(self) -> RecentIndexes:
         """Collections share them, because a program may make one for each call."""
         return RecentIndexes()
-
-    @cached_property
-    def suspicions(self) -> "Suspicions":
-        """What the client has looked into for a warning. Its module is loaded on first use."""
-        from .._core.hints import Suspicions
-
-        return Suspicions()
 
     @property
     def transaction_turns(self) -> "Turns":

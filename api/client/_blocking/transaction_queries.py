@@ -18,7 +18,7 @@ from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
 from ..operations import Set
 from ..results import Record
-from .field_warnings import Selection, check_filter, has_negation
+from .diagnostics import Diagnostics
 from .iterators import Item
 from .queries import Send
 from .sender import Sender
@@ -34,14 +34,14 @@ class ShardSelection:
     """A query in the terms of the nodes, as a view or a collection has put it.
 
     `converter` makes the function that converts the records of one answer. Those that fail `may_match` are left out.
-    `through` gets the function that sends, and its arguments. `unchecked` is set if no model has checked the filter.
+    `through` gets the function that sends, and its arguments.
     """
 
     request: QueryRequest
     converter: Callable[[], Convert]
+    diagnostics: Diagnostics
     may_match: Callable[[Record], bool] | None = None
     through: Callable[[Send, QueryRequest, Callable[..., Any]], Any] | None = None
-    unchecked: Selection | None = None
 
 
 class TransactionQuery(Iterator[Item]):
@@ -134,12 +134,8 @@ class TransactionQuery(Iterator[Item]):
             page: QueryResponse = (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
-        for message in page.warnings:
-            warn_program(message)
-        unchecked = self._selection.unchecked
-        found_nothing = not (page.records or page.count)
-        if unchecked is not None and (found_nothing or has_negation(unchecked.filter)):
-            check_filter(unchecked, found_nothing=found_nothing)
+        self._selection.diagnostics.relay(page.warnings, request.order_by)
+        self._selection.diagnostics.after_result(page.records or page.count)
         return page
 
     def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:

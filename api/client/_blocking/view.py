@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
+from ..._internal.program_warnings import warn_program
 from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from .._core import wire
+from .._core.call_rules import check_prefix, warn_of_doubled_view_prefix
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results, without_errors
 from .._core.wire import delete_range_request, start_of
@@ -53,18 +55,10 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .field_warnings import (
-    check_filter,
-    check_patch_of_value,
-    check_prefix,
-    has_negation,
-    index_selection,
-    selection_of,
-)
+from .diagnostics import Diagnostics, LookupDiagnostics, diagnostics_of
 from .iterators import Matches, Results
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import Query
-from .query_warnings import explain_missing_index, explain_no_entries, explain_no_matches
 from .sender import sender_of
 from .watch import Watch
 
@@ -184,8 +178,6 @@ class View(Generic[Decoded]):
 
     def _encode(self, value: Decoded) -> bytes:
         if type(value) is Record:
-            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
-
             warn_program("the value is a whole Record, which is stored with its key and version: pass its `value`")
         return self.codec.encode(value)
 
@@ -197,7 +189,7 @@ class View(Generic[Decoded]):
         from .._core.record_changes import patched_value
 
         patch = Patch(record.key, changes, **edits)
-        check_patch_of_value(self.client, record.value, patch)
+        Diagnostics(self.client).before_patch_of(record, patch)
         return patched_value(record.value, patch)
 
     def _in_shard(
@@ -209,8 +201,8 @@ class View(Generic[Decoded]):
 
         self._check_filter(RangeOptions(filter=filter))
         request = query_request(criteria_of(filter, self.key(prefix), hash_tag), order_by, None)
-        unchecked = selection_of(self.client, request.criteria, timeout)
-        return ShardSelection(request=request, converter=lambda: self.decoded, unchecked=unchecked)
+        diagnostics = diagnostics_of(self.client, request.criteria, timeout)
+        return ShardSelection(request=request, converter=lambda: self.decoded, diagnostics=diagnostics)
 
     @overload
     def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...
@@ -236,8 +228,6 @@ class View(Generic[Decoded]):
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on the view's records under `prefix`. Index names are shared by the whole cluster."""
-        from .._core.hints import warn_of_doubled_view_prefix  # most programs start faster without it
-
         whole = self.key(prefix)
         if whole == 2 * self.prefix:
             warn_of_doubled_view_prefix(whole)
@@ -285,8 +275,6 @@ class View(Generic[Decoded]):
 
     def _has_index(self, name: str, timeout: Duration | None) -> bool:
         found = (index_listing(sender_of(self.client), timeout)).indexes.get(name)
-        if found is None:
-            explain_missing_index(self.client, name, timeout)
         return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
@@ -468,8 +456,8 @@ class View(Generic[Decoded]):
         self._check_filter(options)
         token = options.pop("page_token", None)
         matches = self.client.find(name, value, with_records=True, **options)
-        if matches._explain_none is not None:
-            matches._explain_none = lambda: self._explain_none(name, value, options)
+        if matches._diagnostics is not None:
+            matches._diagnostics.scope = matches._diagnostics.scope._replace(prefix=self.prefix)
         return matches._within(self.prefix, token, self._match)
 
     def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
@@ -502,10 +490,7 @@ class View(Generic[Decoded]):
             return count
         for page in self._counted_pages(first, request, options):
             count += page.count
-        if not count:
-            self._explain_none(name, value, options)
-        elif has_negation(options.get("filter")):
-            check_filter(index_selection(self.client, name, options, self.prefix))
+        LookupDiagnostics(self.client, name, value, options, self.prefix).after_result(count)
         return count
 
     def count_by_value(
@@ -518,10 +503,8 @@ class View(Generic[Decoded]):
         request = wire.options_request(name, value, options)
         request.count_by_value = True
         if (first := self._first_count(request, options)) is not None:
-            if not (counted := value_counts(self._counted_pages(first, request, options))):
-                self._explain_none(name, value, options)
-            elif has_negation(options.get("filter")):
-                check_filter(index_selection(self.client, name, options, self.prefix))
+            counted = value_counts(self._counted_pages(first, request, options))
+            LookupDiagnostics(self.client, name, value, options, self.prefix).after_result(counted)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
@@ -563,11 +546,6 @@ class View(Generic[Decoded]):
                 if match.key.startswith(self.prefix):
                     yield match
             page = matches._next_page()
-
-    def _explain_none(self, name: str, value: object, options: MatchOptions | FindOptions) -> None:
-        explain_no_matches(self.client, options.get("where"))
-        selection = index_selection(self.client, name, options, self.prefix)
-        explain_no_entries(selection, name, value, options.get("start"), options.get("end"))
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
         """Patches the records of the view that match `filter`, like `Client.patch_matches`."""

@@ -18,9 +18,11 @@ from ..._internal.indexes.index_definitions import (
     with_resolved_zone,
 )
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
+from ..._internal.program_warnings import warn_program
 from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
+from .call_rules import warn_of_index_fields
 
 
 class DeclaredIndexState(StrEnum):
@@ -217,8 +219,6 @@ def field_texts(fields: Iterable[str]) -> list[str]:
     for text in texts:
         if not isinstance(text, str):
             raise wrong_type("a field", 'a str like "points", or "-points" for descending order', text)
-    from .hints import warn_of_index_fields  # a program without indexes starts faster
-
     warn_of_index_fields(fields, texts)
     return list(map(with_resolved_zone, texts))
 
@@ -291,13 +291,6 @@ def empty_build_text(index: DeclaredIndex) -> str:
     )
 
 
-def warn_if_built_empty(index: DeclaredIndex) -> None:
-    if index.built_empty:
-        from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
-
-        warn_program(empty_build_text(index))
-
-
 def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filter: str | None) -> str:
     matching = f" where {filter}" if filter else ""
     return abbreviated(f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}{matching}")
@@ -310,8 +303,6 @@ def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
 
 def warn_of_other_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
     if has_other_zones(index, wanted):
-        from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
-
         warn_program(
             f"index {index.name!r} has other transitions of its zone than this machine's database, so it can be wrong "
             f"for times at which they differ. On a machine with the newer database, {remedy}"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import to_bytes
 from ..._internal.keys import prefix_end
+from ..._internal.program_warnings import warn_program
 from ..._internal.wire.transactions import written_and_read_keys
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest
@@ -120,8 +121,6 @@ def enclosing_runs() -> Iterator[FunctionRun]:
 def warn_if_own_client(routing: "Routing", message: str) -> None:
     """A second client is the way to make a call outside a transaction on purpose."""
     if any(run.routing is routing for run in enclosing_runs()):
-        from ..._internal.program_warnings import warn_program  # an application without warnings starts faster
-
         warn_program(message)
 
 

@@ -10,7 +10,6 @@ from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, to_bytes
 from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.sort_orders import order_fields
-from ..._internal.program_warnings import warn_program
 from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
@@ -74,12 +73,11 @@ class QueryPages(Pages):
         self._warnings: dict[str, bool] = {}
         """Those of the nodes, and whether each was issued."""
 
-    def issue_warnings(self) -> None:
-        """Issues each warning of the nodes once. An explanation has its advice instead."""
-        for message, was_issued in self._warnings.items():
-            if not was_issued and not self.request.explain:
-                self._warnings[message] = True
-                warn_program(message)
+    def new_warnings(self) -> list[str]:
+        """Returns each warning of the nodes once. An explanation has its advice instead."""
+        new = [message for message, was_issued in self._warnings.items() if not was_issued]
+        self._warnings.update(dict.fromkeys(new, True))
+        return [] if self.request.explain else new
 
     @property
     def limit(self) -> int | None:

@@ -31,6 +31,7 @@ from ..._internal.indexes.index_values import (
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.keys import key_after
+from ..._internal.program_warnings import warn_program
 from ..._internal.wire.changes import (
     check_added_nodes,
     check_change,
@@ -248,8 +249,6 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
             raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
         if isinstance(paths, Mapping) and any(each == 0 and name != "_id" for name, each in paths.items()):
-            from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
-
             warn_program("fields cannot exclude a field, so those marked with 0 are returned: list the ones you need")
         query.fields.extend([check_str("a path in fields", path) for path in paths])
         if not query.fields:
@@ -260,6 +259,12 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
 
 class CheckedFilter(str):
     """The text of a filter whose names and types a model has checked. Old records may lack its fields."""
+
+    __slots__ = ()
+
+
+class CheckedTuple(tuple[Any, ...]):
+    """Index fields or index values that a model has checked, so that an empty result is no reason to doubt them."""
 
     __slots__ = ()
 

@@ -5,7 +5,7 @@ values of the loaded object are looked up among the entries that the cluster der
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -162,9 +162,6 @@ class MissedRecords:
                     self._counts[problem.index] += 1
                     self._examples.setdefault(problem.index, problem.message)
 
-    def has_any_of(self, index: str) -> bool:
-        return index in self._counts
-
     def warn(self) -> None:
         for name, count in self._counts.items():
             warn_program(
@@ -289,3 +286,35 @@ def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[b
         return {value for _, value in deriver.entries(b"", text)}
     except NotIndexable:
         return set()
+
+
+def unique_index_mistakes(
+    model: type, wanted: Iterable[ModelIndex], existing: Mapping[str, DeclaredIndex]
+) -> Iterator[str]:
+    for index in wanted:
+        found = existing.get(index.definition.name)
+        if found is None or found.state == "DROPPING":
+            problem = "does not exist"
+        elif not index.is_served_by(found):
+            problem = "has another definition"
+        elif found.state == "FAILED":
+            problem = "has failed"
+        else:
+            continue
+        yield (
+            f"{model.__name__} declares the unique index {index.definition.name!r}, which {problem}, "
+            "so duplicates are stored: call ensure_indexes() before the first write"
+        )
+
+
+def key_type_mistakes(keys: CollectionKeys, sample: Iterable[bytes]) -> Iterator[str]:
+    for key in sample:
+        try:
+            keys.own(key)
+        except ModelMismatch:
+            yield (
+                f"{format_key(key)} lies in the collection of {keys.model.__name__}, but its key is not a valid "
+                f"{keys.key_type.kind.__name__}. Counts, deletes and patches by a filter include such records: "
+                "check() lists them"
+            )
+            return

@@ -29,7 +29,7 @@ from ..._internal.program_warnings import warn_program
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
-from .._core.hints import TypedSelection
+from .._core.wire import CheckedTuple
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
 from .clock_gaps import gap_at, in_zone
@@ -434,7 +434,7 @@ class ModelIndex:
         if not values or values[0] is None:  # so that a missing value does not find all
             first = next(iter(self.fields))
             raise ModelMismatch(f"{self._label} needs a value for {first!r}: it has no entries for None", first)
-        return TypedSelection(map(ModelIndexField.selection, self.fields.values(), values))
+        return CheckedTuple(map(ModelIndexField.selection, self.fields.values(), values))
 
     def is_one_value(self, selection: object) -> bool:
         """Whether all matches of a selection are in the order of their keys, so that none can move."""

@@ -9,7 +9,7 @@ from ..._internal.filters.documents import FieldReader
 from ..._internal.indexes.time_zones import TimeZone
 from ..._internal.slicing import finished
 from ..._internal.values import paths
-from .._core.hints import values_in
+from .._core.call_rules import values_in
 from ..operations import AnyOf, Between
 from ..results import Match, Record
 from .clock_gaps import clock_time, gap_at, has_gaps, has_nanoseconds, warn_of_bound, warn_of_skipped

@@ -331,7 +331,7 @@ def test_each_field_of_the_configuration_is_checked() -> None:
     for name in [each.name for each in fields(ClientConfig)]:
         with pytest.raises(TypeError, match=f"^{name} must be"):
             ClientConfig(**{name: "1"})  # type: ignore[arg-type]
-        if not isinstance(getattr(ClientConfig(), name), bool):
+        if not isinstance(getattr(ClientConfig(), name), bool | None):
             with pytest.raises(InvalidRequest, match=f"^{name} is -1, it must not be negative"):
                 ClientConfig(**{name: -1})  # type: ignore[arg-type]
 

@@ -1,0 +1,313 @@
+"""Decides when the client looks for a likely mistake, and issues the warning.
+
+The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/reference/query-language.md#warnings.
+"""
+
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from ..._internal.arguments import Duration, to_bytes
+from ..._internal.indexes.index_definitions import SIGNED_RULES
+from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
+from ..._internal.program_warnings import warn_program
+from ..._internal.values.paths import Path, names_of, path_text
+from ...errors import RingholdWarning
+from .._core import call_rules
+from .._core.declared_indexes import DeclaredIndex, definition_of, empty_build_text, is_understood
+from .._core.wire import CheckedFilter, CheckedTuple
+from .._transport.channels import now_s
+from ..operations import Filter, Patch
+from ..results import Record
+from .sampler import SAMPLE_RECORDS, AsyncSampler, Scope, sample_of
+from .sender import AsyncSender, HasSender, sender_of
+
+if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import NamedAggregation
+    from ..._internal.aggregates.results import Aggregate
+    from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
+    from .._core.sample_rules import FieldUse
+    from .._models.model_indexes import ModelIndex
+    from .._models.model_shards import CollectionKeys
+
+SAMPLE_TIMEOUT_S = 2.0
+"""Timeout for diagnostic requests. They also get at most a quarter of the call's timeout."""
+
+EVERYTHING = Scope()
+
+
+class AsyncDiagnostics:
+    """The checks of one call. Those that depend on `is_enabled` send no request with the default settings."""
+
+    may_sample = True
+    """False for a read that must not depend on the leaders, or whose empty result means nothing."""
+
+    def __init__(
+        self, owner: HasSender, scope: Scope = EVERYTHING, filter: Filter | None = None, timeout: Duration | None = None
+    ) -> None:
+        self.scope = scope
+        self.has_model = isinstance(filter, CheckedFilter)
+        """A field that a model declares is never a typo."""
+        self._owner = owner
+        self._filter = filter
+        self._timeout = timeout
+        self._claimed: list[tuple[str, Hashable]] = []
+
+    @property
+    def sender(self) -> AsyncSender:
+        """Not stored, because a test may redirect the client."""
+        return sender_of(self._owner)
+
+    @property
+    def is_enabled(self) -> bool:
+        return bool(self.sender.core.config.diagnostics) and self.may_sample and not self.has_model
+
+    @property
+    def _sampler(self) -> AsyncSampler:
+        return AsyncSampler(self.sender, min(SAMPLE_TIMEOUT_S, self.sender.core.call_timeout_s(self._timeout) / 4))
+
+    def _is_new(self, check: str, subject: Hashable) -> bool:
+        """Claims a check, so that other calls of this client skip it."""
+        is_new = self.sender.check_history.claim(check, subject, repr(self.scope))
+        if is_new:
+            self._claimed.append((check, subject))
+        return is_new
+
+    def _warn(self, messages: Iterable[str]) -> None:
+        """If a warning is raised as an error, it must also stop the next such call."""
+        try:
+            for message in messages:
+                warn_program(message)
+        except RingholdWarning:
+            for check, subject in self._claimed:
+                self.sender.check_history.release(check, subject)
+            raise
+
+    def _filter_fields(self) -> "dict[Path, FieldUse]":
+        from .._core.sample_rules import field_uses  # loaded on demand, for a fast start
+
+        return field_uses(self._filter) if self._filter and not self.has_model else {}
+
+    async def _field_mistakes(self, sampler: AsyncSampler, fields: "Sequence[FieldUse]") -> list[str] | None:
+        """Returns None if the sample proves nothing. A field may be rare, so it is searched for before a warning."""
+        is_filter = any(each.operands for each in fields)
+        named = list(self._filter_fields()) if is_filter else [each.path for each in fields]
+        sample = await sampler.records(self.scope)
+        absent = [{path_text(each.path): {"$exists": True}} for each in fields if not sample.has(each.path)]
+        if absent and any(sample.field_mistakes(fields, named)):
+            sample.documents += (await sampler.records(self.scope, {"$or": absent})).documents
+        mistakes = list(sample.field_mistakes(fields, named))
+        return mistakes if mistakes or not absent else None
+
+    async def _check_fields(self, fields: "Iterable[FieldUse]") -> None:
+        if new := [each for each in fields if self._is_new("field", each.shape)]:
+            self._warn(await self._field_mistakes(self._sampler, new) or ())
+
+    async def _check_names(self, fields: Iterable[str]) -> None:
+        from .._core.sample_rules import FieldUse
+
+        await self._check_fields(FieldUse(names_of(each)) for each in fields)
+
+    def _negated_fields(self, patch: Patch | None) -> "list[FieldUse]":
+        negated = [each for each in self._filter_fields().values() if each.is_negated]
+        written = call_rules.merged_names(patch) if patch else {}
+        for use in negated:
+            use.is_optional |= path_text(use.path) in written  # a backfill selects the records that lack its field
+        return negated
+
+    async def before_bulk_write(self, patch: Patch | None = None) -> None:
+        """A negation of a misspelled field selects every record, so this check always runs, until it has passed."""
+        negated = self._negated_fields(patch)
+        history = self.sender.check_history
+        subject = (repr(self.scope), *(each.shape for each in negated))
+        if negated and subject not in history.passed:
+            sampler = AsyncSampler(self.sender, self.sender.core.call_timeout_s(self._timeout), is_required=True)
+            mistakes = await self._field_mistakes(sampler, negated)
+            if mistakes == []:
+                history.note_passed(subject)
+            self._warn(mistakes or ())
+        if patch is not None:
+            await self._check_dotted_names(patch)
+
+    async def before_patch_first(self, patch: Patch, order_by: Sequence[str]) -> None:
+        for field in order_by:
+            if advice := notation_advice(field):
+                path = call_rules.sort_field(field).path
+                if await self._confirms_absence(path):
+                    self._warn([f"{ABSENT_SORT_FIELD} {path!r}: {advice}"])
+        if self.is_enabled:
+            await self._check_fields(self._negated_fields(patch))
+        await self._check_dotted_names(patch)
+
+    async def _check_dotted_names(self, patch: Patch) -> None:
+        if self.is_enabled and (dotted := self._new_dotted_names(patch)):
+            self._warn((await self._sampler.records(self.scope, self._filter)).dotted_mistakes(dotted))
+
+    async def before_patches(self, operations: Iterable[object]) -> float:
+        """Checks the patches among `operations`, and returns the seconds that its request took."""
+        keys = []
+        dotted: list[Path] = []
+        for patch in operations:
+            if isinstance(patch, Patch):
+                call_rules.check_update_operators(patch)
+                if self.is_enabled and len(keys) < SAMPLE_RECORDS and (names := self._new_dotted_names(patch)):
+                    keys.append(patch.key)
+                    dotted += names
+        if not keys:
+            return 0.0
+        started_at = now_s()
+        self._warn((await self._sampler.records_under(keys)).dotted_mistakes(dotted))
+        return now_s() - started_at
+
+    def before_patch_of(self, record: Record, patch: Patch) -> None:
+        """Needs no request, because a transaction has read the record."""
+        call_rules.check_update_operators(patch)
+        if dotted := self._new_dotted_names(patch):
+            self._warn(sample_of([record]).dotted_mistakes(dotted))
+
+    def _new_dotted_names(self, patch: Patch) -> list[Path]:
+        return [each for each in call_rules.dotted_names(call_rules.merged_names(patch)) if self._is_new("dots", each)]
+
+    async def after_result(self, result: object) -> None:
+        """An empty result can be due to any field of the filter, and any other result only to a negated one."""
+        if not result and self.may_sample and not self.has_model:
+            call_rules.check_prefix(self.scope.prefix)
+        if self.is_enabled:
+            await self._check_fields(each for each in self._filter_fields().values() if each.is_negated or not result)
+
+    async def after_page(self, request: "QueryRequest", matches: Sequence[Any]) -> None:
+        """Checks the filter, the projection and the order of a query that has results."""
+        if not matches or not self.is_enabled:
+            return
+        await self.after_result(matches)
+        if any(names_of(each)[-1].encode() + b'"' not in matches[0].record.value for each in request.fields):
+            await self._check_names(request.fields)
+        for field in map(call_rules.sort_field, request.order_by):
+            if field.conversion is None and self._is_new("text order", field.path):
+                # Records without the field are at one end.
+                sample = sample_of([each.record for each in (*matches[:SAMPLE_RECORDS], matches[-1])])
+                if (texts := sample.numeric_texts(field.path)) and not await self._may_be_converted(field.path):
+                    sample = await self._sampler.records(self.scope)
+                    self._warn(sample.order_mistakes(field.path, texts, "in an order"))
+
+    async def _may_be_converted(self, path: str) -> bool:
+        """An order reads a field as its index does."""
+        if (indexes := await self._sampler.indexes()) is None:
+            return True
+        prefix = to_bytes("prefix", self.scope.prefix or b"")
+        fields = [field for each in indexes.values() if prefix.startswith(each.prefix) for field in each.fields]
+        return any(each.removeprefix("-").startswith(f"{path}:number") for each in fields)
+
+    async def relay(
+        self, warnings: Iterable[str], order_by: Sequence[str], warn: Callable[[str], None] | None = None
+    ) -> None:
+        """Issues a node's warnings. The node sees only the matches, which may all lack an optional sort field."""
+        for message in warnings:
+            if message.startswith(ABSENT_SORT_FIELD):
+                paths = (call_rules.sort_field(each).path for each in order_by)
+                path = next((each for each in paths if message.startswith(f"{ABSENT_SORT_FIELD} {each!r}")), None)
+                if path is None or not (notation_advice(path) or await self._confirms_absence(path)):
+                    continue
+            if warn is None:
+                self._warn([message])
+            else:
+                warn(message)
+
+    async def _confirms_absence(self, field: str) -> bool:
+        path = names_of(field)
+        use = self._filter_fields().get(path)
+        if self.has_model or not self.may_sample or (use is not None and use.is_optional):
+            return False
+        return self._is_new("absent field", path) and await self._sampler.lacks(self.scope.prefix, path)
+
+    async def after_aggregate(self, named: "NamedAggregation", result: "Aggregate") -> None:
+        await self.after_result(result.total.count)
+        if not result.total.count or not self.is_enabled:
+            return
+        from .._core.sample_rules import fields_without_values, ordered_texts
+
+        for path, text in ordered_texts(named, result):
+            if self._is_new("text extreme", path):
+                self._warn((await self._sampler.records(self.scope)).order_mistakes(path, [text], "for $min and $max"))
+        await self._check_names(fields_without_values(named, result))
+
+    async def after_declaring(self, index: DeclaredIndex, given_fields: object, *, is_new: bool) -> None:
+        """Checks the fields of an index, unless they come from a model or follow the rules of a later release."""
+        if isinstance(given_fields, CheckedTuple) or not is_understood(index):
+            return
+        self.scope = Scope(index.prefix)
+        paths = [each.path for each in definition_of(index).fields if not each.has_substitutes]
+        if index.rules < SIGNED_RULES and any(each.startswith("-") for each in paths):
+            self._warn((await self._sampler.records(self.scope)).sign_mistakes(index.name, paths))
+        if not is_new:
+            return
+        if index.built_empty:
+            self._warn([empty_build_text(index)])
+        elif self.is_enabled and len(index.fields) > 1:  # it gets entries even if no record has its later fields
+            await self._check_names(paths)
+        for path in paths:
+            if (advice := notation_advice(path)) and await self._confirms_absence(path):
+                self._warn([f"the index reads one field named {path!r}: {advice}"])
+
+    async def check_unique_indexes(self, model: type, wanted: "Iterable[ModelIndex]") -> None:
+        """Runs before a write through a model that declares these indexes."""
+        new = [each for each in wanted if self._is_new("unique index", each.definition)]
+        if new and (existing := await self._sampler.indexes()) is not None:
+            from .._models.model_checks import unique_index_mistakes
+
+            self._warn(unique_index_mistakes(model, new, existing))
+
+    async def check_key_type(self, keys: "CollectionKeys", *, before_write: bool) -> None:
+        """Runs before the nodes count or change records whose keys the client does not see.
+
+        Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
+        """
+        kind = keys.key_type.kind
+        is_due = kind not in (bytes, str) and (before_write or self.is_enabled)
+        if is_due and self._is_new("key type", (keys.indexed_prefix, kind)):
+            from .._models.model_checks import key_type_mistakes
+
+            self._warn(key_type_mistakes(keys, await self._sampler.outer_keys(keys.prefix)))
+
+
+class AsyncLookupDiagnostics(AsyncDiagnostics):
+    """The checks of a call that names an index. To the cluster, an unknown name is an index without entries."""
+
+    def __init__(
+        self, owner: HasSender, name: str, value: object, options: Mapping[str, Any], key_prefix: bytes = b""
+    ) -> None:
+        scope = Scope(key_prefix, options.get("hash_tag"), index=name)
+        super().__init__(owner, scope, options.get("filter"), options.get("timeout"))
+        self.has_model |= isinstance(value, CheckedTuple)
+        self._name = name
+        self._value = value
+        self._options = options
+
+    async def after_result(self, result: object) -> None:
+        if not self.is_enabled:
+            return
+        await super().after_result(result)
+        if result or self.scope.hash_tag:  # the other checks need all leaders
+            return
+        from .._core.sample_rules import index_name_mistakes, index_value_mistakes, numeric_kinds
+
+        where = self._options.get("where") or {}
+        conditions = [name for name in where if not isinstance(where[name], CheckedTuple)]
+        kinds = numeric_kinds(self._value, self._options.get("start"), self._options.get("end"))
+        sampler = self._sampler
+        if not self._is_new("lookup", (self._name, kinds, *conditions)) or (indexes := await sampler.indexes()) is None:
+            return
+        for name in conditions:
+            if name not in indexes and await sampler.entries(name) == []:
+                problem = f"{name!r} in its conditions is not a declared index and has no entries"
+                advice = "A condition names an index, not a field: declare an index on the field"
+                self._warn([f"the query finds nothing, because {problem}. {advice}"])
+        entries = await sampler.entries(self._name)
+        if entries:
+            self._warn(index_value_mistakes(self._name, indexes.get(self._name), kinds, entries))
+        elif entries is not None and self._name not in indexes:
+            sample = await sampler.records(Scope(self.scope.prefix))
+            self._warn(index_name_mistakes(self._name, self._value, indexes, sample))
+
+
+def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | None) -> AsyncDiagnostics:
+    return AsyncDiagnostics(owner, Scope(criteria.prefix, criteria.hash_tag or None), criteria.filter, timeout)

@@ -1,0 +1,120 @@
+# Written by `make client` from _async/sampler.py: change that module instead.
+"""Sends the requests with which diagnostics look at stored data. Each reads one page at most."""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ..._internal.arguments import Text
+from ..._internal.keys import prefix_end
+from ..._internal.values.paths import Path, path_text
+from ...errors import TRANSIENT_ERRORS, RingholdError
+from .._core import wire
+from .._core.declared_indexes import DeclaredIndex
+from .._core.outside_calls import running
+from .._core.pages import Pages
+from ..operations import Filter, Get
+from ..results import Match, Record
+from .paging import index_listing, next_page
+from .sender import Sender
+
+if TYPE_CHECKING:
+    from .._core.sample_rules import RecordSample
+
+SAMPLE_RECORDS = 10
+SAMPLE_KEYS = 50
+SAMPLE_PREFIXES_MAX = 8
+"""The number of top-level key prefixes that are sampled for a call without a prefix."""
+
+
+class Scope(NamedTuple):
+    """The records among which a call selects. The index counts only if there is no prefix."""
+
+    prefix: Text | None = None
+    hash_tag: Text | None = None
+    start: Text | None = None
+    end: Text | None = None
+    index: str | None = None
+
+
+class Sampler:
+    """A failed request gives an empty or unknown result, because the call may need fewer permissions or partitions.
+
+    If the sample `is_required`, transient errors are raised instead.
+    """
+
+    def __init__(self, sender: Sender, timeout_s: float, *, is_required: bool = False) -> None:
+        self._sender = sender
+        self._timeout_s = timeout_s
+        self._is_required = is_required
+
+    def records(self, scope: Scope, filter: Filter | None = None) -> "RecordSample":
+        """Samples the first matches. Without a scope, it skips from prefix to prefix to see each kind of record."""
+        is_unscoped = not any(scope) and filter is None
+        records: list[Record] = []
+        for _ in range(SAMPLE_PREFIXES_MAX if is_unscoped else 1):
+            page = self._first_records(scope, filter)
+            records += page
+            if len(page) < SAMPLE_RECORDS or not (prefix := re.match(rb"[^/:]*[/:]", page[-1].key)):
+                break
+            scope = Scope(start=prefix_end(prefix[0]))
+        return sample_of(records)
+
+    def records_under(self, keys: Sequence[Text]) -> "RecordSample":
+        results = self._sender.batch(list(map(Get, keys)), None, self._timeout_s)
+        return sample_of([each for each in results if isinstance(each, Record)])
+
+    def lacks(self, prefix: Text | None, path: Path) -> bool:
+        """Returns whether one request proves that no record under `prefix` has the field."""
+        request = wire.with_filter(wire.scan_request(prefix, None, None), {path_text(path): {"$exists": True}})
+        pages = Pages(query=request, page_size=1, keys_only=True)
+        return self._first_page(pages) == [] and pages.next_request() is None
+
+    def outer_keys(self, prefix: bytes) -> list[bytes]:
+        """Returns the first and last keys under `prefix`."""
+        keys: list[bytes] = []
+        for descending in (False, True):
+            request = wire.scan_request(prefix, None, None)
+            pages = Pages(query=request, page_size=SAMPLE_KEYS, keys_only=True, descending=descending)
+            keys += self._first_page(pages) or []
+        return keys
+
+    def entries(self, index: str) -> list[Match[None]] | None:
+        request = wire.query_request(index, None, None, None, None)
+        return self._first_page(Pages(query=request, page_size=SAMPLE_KEYS, with_records=False))
+
+    def indexes(self) -> dict[str, DeclaredIndex] | None:
+        with suppress(RingholdError):
+            return (index_listing(self._sender, self._timeout_s)).indexes
+        return None
+
+    def _first_records(self, scope: Scope, filter: Filter | None) -> list[Record]:
+        from .._core.query_pages import QueryPages, criteria_of, query_request  # loaded on demand, for a fast start
+
+        if scope.index is not None and not scope.prefix:
+            lookup = wire.query_request(scope.index, None, None, None, None, None, scope.hash_tag)
+            pages = Pages(query=wire.with_filter(lookup, filter), page_size=SAMPLE_RECORDS, with_records=True)
+        elif scope.hash_tag:
+            criteria = criteria_of(filter, scope.prefix or b"", scope.hash_tag, allow_scan=True)
+            pages = QueryPages(query=query_request(criteria, None, None), page_size=SAMPLE_RECORDS, limit=None)
+        else:
+            bounds = (scope.prefix, None, None) if scope.prefix else (None, scope.start, scope.end)
+            pages = Pages(query=wire.with_filter(wire.scan_request(*bounds), filter), page_size=SAMPLE_RECORDS)
+        return [each if isinstance(each, Record) else each.record for each in self._first_page(pages) or ()]
+
+    def _first_page(self, pages: Pages) -> list[Any] | None:
+        pages.begin(None)
+        try:
+            with running(None):  # this is not a query of the application's transaction function
+                return next_page(self._sender, pages, self._timeout_s)
+        except RingholdError as error:
+            if self._is_required and isinstance(error, TRANSIENT_ERRORS):
+                raise
+            return None
+
+
+def sample_of(records: Sequence[Record]) -> "RecordSample":
+    from .._core.sample_rules import RecordSample  # loaded on demand, for a fast start
+
+    return RecordSample([each.value for each in records])

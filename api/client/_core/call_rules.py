@@ -1,0 +1,103 @@
+"""Warns of mistakes that the arguments of a call show by themselves. No I/O."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any
+
+from ..._internal.arguments import NoDefault, Text, to_bytes
+from ..._internal.indexes.index_fields import IndexField
+from ..._internal.program_warnings import warn_program
+from ...errors import format_key
+from ..operations import AnyOf, Between, Patch
+
+DEPTH_MAX = 8
+"""How deep a patch is examined. It may even contain itself."""
+
+_WILDCARD = re.compile(rb"[/:][*%]\Z")
+_REPEATED_PREFIX = re.compile(rb"([A-Za-z_]{3,}[/:])\1")
+_REPEATED_PREFIX_TEXT = "the prefix is {}: a view or a collection adds its own prefix, so omit it"
+_UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
+
+
+def values_in(selections: Sequence[object]) -> Iterator[object]:
+    """The values and the bounds in the arguments of a `find`."""
+    for each in selections:
+        if isinstance(each, AnyOf | Between):
+            yield from values_in(each.values if isinstance(each, AnyOf) else (each.start, each.end))
+        elif not isinstance(each, NoDefault | None):
+            yield each
+
+
+def sort_field(text: str) -> IndexField:
+    return IndexField.parse(text[1:] if text.startswith(("-", "+")) else text)
+
+
+def merged_names(patch: Patch) -> Mapping[Any, object]:
+    """Returns the members of the merge patch, which may be given as JSON text."""
+    merge: object = patch.merge
+    if isinstance(merge, str | bytes):
+        with suppress(ValueError, RecursionError):  # the patch itself reports that
+            merge = json.loads(merge)
+    return merge if isinstance(merge, Mapping) else {}
+
+
+def is_number(value: object) -> bool:
+    return type(value) in (int, float, Decimal)
+
+
+def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """The paths of the names with a dot in a merge patch.
+
+    >>> list(dotted_names({"a.b": 1, "c": {"d.e": 2, "f": 3}}))
+    [('a.b',), ('c', 'd.e')]
+    """
+    for name, member in merge.items():
+        if isinstance(name, str) and "." in name:
+            yield (*parents, name)
+        elif isinstance(member, dict) and len(parents) < DEPTH_MAX:
+            yield from dotted_names(member, (*parents, str(name)))
+
+
+def check_prefix(prefix: Text | None) -> None:
+    """For a prefix that selects no record, or none yet."""
+    text = to_bytes("prefix", prefix or b"")
+    if _WILDCARD.search(text):
+        warn_program(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
+    elif _REPEATED_PREFIX.fullmatch(text):
+        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(text)))
+
+
+def check_watch(key: bytes, prefix: bytes) -> None:
+    """A mistaken watch would just stay silent."""
+    check_prefix(key or prefix)
+    if key.endswith(b"/"):
+        warn_program(f"the watch is for the single key {format_key(key)}: for the keys under it, use prefix=")
+
+
+def warn_of_doubled_view_prefix(doubled: bytes) -> None:
+    """Covers what `check_prefix` must accept because it does not know the view, such as "de/de/"."""
+    if doubled.endswith((b"/", b":")) and not _REPEATED_PREFIX.fullmatch(doubled):
+        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
+
+
+def check_update_operators(patch: Patch) -> None:
+    """Deeper in a patch such a name may be data, as in a log of MongoDB's commands."""
+    merge = merged_names(patch)
+    names = [name for name in _UPDATE_OPERATORS if isinstance(merge.get(name), dict)]
+    names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
+    if names:
+        warn_program(
+            f"the patch stores {names[0]!r} as a field, because a merge patch has no operators: "
+            "pass the new fields themselves, None to remove one, or add=, append= and remove="
+        )
+
+
+def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
+    """They are not refused, because an application declares its existing indexes again at each start."""
+    if isinstance(fields, Mapping) and -1 in fields.values():
+        warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
+    if isinstance(fields, set | frozenset) and len(texts) > 1:
+        warn_program("a set of index fields has a different order in each process: pass a list")

@@ -1,0 +1,36 @@
+"""Remembers which diagnostic checks a client has run, because each costs requests."""
+
+from collections import defaultdict
+from collections.abc import Hashable
+
+SUBJECTS_MAX = 256
+"""The limit for each check. Field names can be data, and an application must not pay a request for each."""
+
+SCOPES_MAX = 4
+"""The limit for each subject. An application may have a prefix for each user."""
+
+
+class CheckHistory:
+    def __init__(self) -> None:
+        self._scopes: defaultdict[str, dict[Hashable, set[Hashable]]] = defaultdict(dict)
+        self.passed: set[Hashable] = set()
+        """The filters that are safe for a bulk write. That check is never skipped because of a limit."""
+
+    def claim(self, check: str, subject: Hashable, scope: Hashable) -> bool:
+        """Returns whether the caller is the first to ask, and is within the limits."""
+        subjects = self._scopes[check]
+        if subject not in subjects and len(subjects) >= SUBJECTS_MAX:
+            return False
+        scopes = subjects.setdefault(subject, set())
+        if scope in scopes or len(scopes) >= SCOPES_MAX:
+            return False
+        scopes.add(scope)
+        return True
+
+    def release(self, check: str, subject: Hashable) -> None:
+        self._scopes[check].pop(subject, None)
+
+    def note_passed(self, subject: Hashable) -> None:
+        if len(self.passed) >= SUBJECTS_MAX:
+            self.passed.clear()
+        self.passed.add(subject)
