@@ -220,6 +220,7 @@ class RunningNode:
                 proposals=replication.proposals,
                 replica_set=replication.replica_set,
                 liveness=replication.liveness,
+                proximity=self.membership.proximity,
                 engine=context.engine,
                 exchange=self.peering.requests,
                 topology=lambda: self.topology_store.topology,

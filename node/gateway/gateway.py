@@ -7,13 +7,14 @@ Its rights have been checked.
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 
 import msgspec
 
 from ...api._internal.documents.edits import fit_to_level
+from ...api._internal.proximity import Proximity
 from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
@@ -102,6 +103,7 @@ class GatewayHost:
     proposals: Proposals
     replica_set: ReplicaSet
     liveness: Liveness
+    proximity: Proximity = field(default_factory=Proximity)
     engine: Engine
     exchange: Exchange
     topology: Callable[[], Topology]
@@ -118,6 +120,7 @@ def router_of(host: GatewayHost) -> Router:
         groups=host.groups,
         proposals=host.proposals,
         liveness=host.liveness,
+        proximity=host.proximity,
         exchange=host.exchange,
         retry_policy=RetryPolicy(config=host.retries, clock=host.clock, rng=host.rng),
         rng=host.rng,

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ...api._internal.proximity import Proximity
 from ...gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
 from ...gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
 from ...gossip.core.member import Member, MemberState
@@ -60,6 +61,7 @@ class ClusterMembership:
         )
         self.round_trips: dict[str, Histogram] = {}
         """By id, for each other node of the topology that is not REMOVED."""
+        self.proximity = Proximity()
         self.gossip = GossipAgent(
             membership=membership,
             config=settings.gossip,
@@ -119,6 +121,7 @@ class ClusterMembership:
     def _record_round_trip(self, node_id: str, seconds: float) -> None:
         if node_id in self.round_trips:
             self.round_trips[node_id].observe(seconds)
+            self.proximity.record(node_id, seconds)
 
     def peer_addresses(self, topology: Topology) -> dict[str, PeerAddress]:
         """Where the other nodes of the topology are that are not REMOVED, by id."""

@@ -49,6 +49,8 @@ class BatchCall(Call[list[OperationResult]]):
         self._sent: list[RetryGroup] = []
         self._has_requested_anchors = False
         self._preparation = ReadRetryState()
+        if all(getattr(each, "consistency", None) == kv_pb2.CONSISTENCY_STALE for each in self._requests):
+            self.at_nearest_replica()
 
     @property
     def size_bytes(self) -> int:

@@ -7,6 +7,7 @@ that concerns failures. The clients carry out the effects. See docs/reference/py
 
 import random
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -19,8 +20,9 @@ from msgspec import Struct
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
 from ..._internal.backoff import longest_pause_s, transfer_allowance_s
+from ..._internal.proximity import Proximity
 from ..._internal.wire.commands import ANCHOR_WANTED
-from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
+from ...errors import ClusterMismatch, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, IndexClaims, ScanRequest, TouchRequest, TransactRequest
@@ -191,6 +193,8 @@ class CallContext:
     """The same for queries by criteria, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
+    proximities: dict[type, Proximity] = field(default_factory=lambda: defaultdict(Proximity))
+    """The latencies of stale reads, by the type of their request: a page takes longer than a Get on any node."""
     job_candidates: dict[bytes, int] = field(default_factory=dict)
     """By the prefix of a collection: how many matches a worker must read to find one that is not reserved."""
 
@@ -238,6 +242,9 @@ class Call(ABC, Generic[Result]):
     _shares_calls = True
     _other_keys: Sequence[bytes] = ()
     """Those of a transaction, besides its first."""
+    _proximity: Proximity | None = None
+    """Set for a stale read."""
+    _chosen_at = 0.0
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -273,6 +280,11 @@ class Call(ABC, Generic[Result]):
         self._other_keys = keys
         return self
 
+    def at_nearest_replica(self) -> Self:
+        """Sends a stale read to the nearest replica instead of the leader."""
+        self._proximity = self._context.proximities[type(self._whole_request())]
+        return self
+
     def start(self, now: float) -> Effect[Result]:
         """Returns the first effect. The deadline is `now` plus the timeout of the call."""
         routing, timeout_s = self._context.routing, self._timeout_s
@@ -282,6 +294,7 @@ class Call(ABC, Generic[Result]):
         # The usual case, in which `_next_step` would come to the same result.
         if (
             self._key is not None
+            and self._proximity is None
             and timeout_s > self._attempt_timeout_s > ATTEMPT_S_MIN
             and not self._context.retry_budget.held_until
             and (state := routing.settled_partition(self._key, now)) is not None
@@ -305,6 +318,9 @@ class Call(ABC, Generic[Result]):
             if self._needs_budget and not self._context.retry_budget.take_retry(now):
                 return self._pause(0, now)
             return self._next_step(now)
+        if self._proximity is not None and self._kind is not TopologyRequest:
+            has_failed = isinstance(event, AttemptFailed) and not isinstance(event.error, KeyNotFound | InvalidRequest)
+            self._proximity.record(self._address, inf if has_failed else now - self._chosen_at)
         on_response, on_error = self._on_response, self._on_error
         if on_response is not None:  # a reference cycle would keep the request until a garbage collection
             self._on_response = self._on_error = None
@@ -407,10 +423,17 @@ class Call(ABC, Generic[Result]):
         return SendRequest(self._address, request, timeout_s, self._context.routing.metadata, may_coalesce)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
-        return self._context.routing.choose_endpoint(partition, self._tried, now)
+        routing = self._context.routing
+        if self._proximity is not None:
+            self._chosen_at = now
+            if replicas := routing.healthy_replicas(partition, self._tried, now):
+                return self._proximity.choose(replicas, self._context.rng)
+        return routing.choose_endpoint(partition, self._tried, now)
 
     def _may_coalesce(self, partition: int | None) -> bool:
         """Whether the chosen endpoint can probably answer without asking another node."""
+        if self._proximity is not None:
+            return self._shares_calls and self._context.routing.has_replica(partition, self._address)
         return self._shares_calls and self._context.routing.is_healthy_leader(partition, self._address)
 
     def _retry(self, error: RingholdError, now: float) -> Effect[Result]:
@@ -617,19 +640,6 @@ class ResolveCall(ReadCall[Result]):
         last = self._retries.deadline_error()
         message = f"the outcome is still unknown, resolve it again later: {last.message}"
         return Fail(error_for(last.reason, message, last.details))
-
-
-class StaleReadCall(ReadCall[Result]):
-    """A read that any replica of the key's partition may answer."""
-
-    def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
-        return None
-
-    def _choose_endpoint(self, partition: int | None, now: float) -> str:
-        return self._context.routing.choose_replica_endpoint(partition, self._tried, now)
-
-    def _may_coalesce(self, partition: int | None) -> bool:
-        return self._context.routing.has_replica(partition, self._address)
 
 
 class SegmentCall(ReadCall[Result]):

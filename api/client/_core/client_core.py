@@ -45,7 +45,6 @@ from .calls import (
     ReadCall,
     ResolveCall,
     SegmentCall,
-    StaleReadCall,
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
@@ -135,9 +134,9 @@ class ClientCore:
         key = key if type(key) is bytes else to_bytes("key", key)
         request = kv_pb2.GetRequest()  # faster than with keywords
         request.key, request.consistency = key, (level := consistency_of(consistency))
-        kind = StaleReadCall if level == kv_pb2.CONSISTENCY_STALE else ReadCall
         timeout_s = self._timeout_s if timeout is None else self.call_timeout_s(timeout)
-        return kind(self._context, key, timeout_s, request, partial(self._context.record_of, key))
+        call = ReadCall(self._context, key, timeout_s, request, partial(self._context.record_of, key))
+        return call.at_nearest_replica() if level == kv_pb2.CONSISTENCY_STALE else call
 
     def mutate(
         self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False

@@ -64,12 +64,15 @@ def page_call(
     request.stored_format = STORED_FORMAT
     if isinstance(request, QueryRequest) and request.order_by:
         request.sort_id = context.rng.randbytes(SORT_ID_BYTES)
+    call: Call[Result]
     if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
-        return SegmentCall(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
-    if (key := directing_key(context, request)) is not None:
-        return DirectedPageCall(context=context, key=key, timeout_s=timeout_s, request=request, accept=accept)
-    return PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
+        call = SegmentCall(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
+    elif (key := directing_key(context, request)) is not None:
+        call = DirectedPageCall(context=context, key=key, timeout_s=timeout_s, request=request, accept=accept)
+    else:
+        call = PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
+    return call.at_nearest_replica() if request.consistency == kv_pb2.CONSISTENCY_STALE else call
 
 
 class PageCall(ReadCall[Result]):

@@ -201,12 +201,13 @@ class Routing:
             return leader
         return self._rng.choice(reachable) if reachable else min(untried, key=self._avoided_until)
 
-    def choose_replica_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
-        """Returns the first healthy and untried replica of the partition, else the result of `choose_endpoint`."""
-        for replica in self._state_of(partition).replicas:
-            if replica not in tried and not self._is_avoided(replica, now):
-                return replica
-        return self.choose_endpoint(partition, tried, now)
+    def healthy_replicas(self, partition: int | None, tried: Collection[str], now: float) -> list[str]:
+        """The healthy and untried replicas of a partition. Without one, any node qualifies, in random order."""
+        replicas = self._state_of(partition).replicas
+        if partition is None:
+            replicas = list(self.nodes)
+            self._rng.shuffle(replicas)
+        return [each for each in replicas if each not in tried and not self._is_avoided(each, now)]
 
     def is_healthy_leader(self, partition: int | None, address: str) -> bool:
         """Whether the endpoint is the known leader of the partition and the partition's last answer was no failure."""

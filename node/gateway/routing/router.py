@@ -7,12 +7,14 @@ the same command with the same request_id until it has an outcome (P3). Reads wi
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
+from ....api._internal.proximity import Proximity
 from ....api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
 from ...peers.exchange import Exchange, RequestLost, RequestNotSent
@@ -111,6 +113,7 @@ class Router:
         groups: Groups,
         proposals: Proposals,
         liveness: Liveness,
+        proximity: Proximity,
         exchange: Exchange,
         retry_policy: RetryPolicy,
         rng: random.Random,
@@ -123,6 +126,7 @@ class Router:
         self.groups = groups
         self.proposals = proposals
         self._liveness = liveness
+        self._proximity = proximity
         self._exchange = exchange
         self._rng = rng
         self._commit_timer = CommitTimer()
@@ -187,7 +191,7 @@ class Router:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 
     async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
-        """Read rows from the replica on this node, or from the first other replica that answers.
+        """Read rows from the replica on this node, or from the nearest other replica that answers.
 
         Raises Unavailable if none answers in time, and DataLoss if all of them answer that they have no healthy
         replica.
@@ -195,9 +199,7 @@ class Router:
         attempts = self._attempts(group, deadline)
         while True:
             failures: dict[str, Exception] = {}
-            others = [node for node in self.leader_cache.replicas(group) if node != self.node_id]
-            self._rng.shuffle(others)  # spreads the load; the stable sort keeps this order among the reachable ones
-            for replica in (self.node_id, *sorted(others, key=self.is_reachable, reverse=True)):
+            for replica in chain([self.node_id], self.other_replicas(group)):
                 try:
                     if replica == self.node_id:
                         await warm_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
@@ -220,6 +222,13 @@ class Router:
                 raise isolated_error("no replica was read")
             if not await attempts.pause():
                 raise attempts.no_replica_error() from failures.popitem()[1]
+
+    def other_replicas(self, group: int, preferred: Container[str] = ()) -> Iterator[str]:
+        """The other nodes for a stale read: the nearest first, and the unreachable last. `preferred` breaks ties."""
+        others = [node for node in self.leader_cache.replicas(group) if node != self.node_id]
+        self._rng.shuffle(others)  # spreads the load, because the sort is stable
+        near = self._proximity.nearest([node for node in others if self._is_connected(node)])
+        yield from sorted(others, key=lambda it: (not self.is_reachable(it), it not in near, it not in preferred))
 
     @property
     def is_isolated(self) -> bool:

@@ -109,18 +109,18 @@ def test_untried_endpoints_are_preferred() -> None:
     assert routing.choose_endpoint(0, {"a:1", "b:1"}, 0.0) in {"a:1", "b:1"}
 
 
-def test_a_stale_read_uses_the_first_healthy_replica() -> None:
-    """It skips replicas that are dead, avoided or tried. If none is left, any endpoint is used."""
+def test_a_stale_read_uses_healthy_replicas() -> None:
+    """It skips replicas that are dead, avoided or tried."""
     routing = new_routing("x:1")
     known = topology(node("a"), node("b", liveness=DEAD), node("c"), node("d"))
     known.partitions[0].replicas[:] = [1, 3, 2]
-    assert routing.choose_replica_endpoint(0, (), 0.0) == "x:1"
+    assert routing.healthy_replicas(0, (), 0.0) == []
     routing.update_topology(known, "s:1", 0.0)
-    assert routing.choose_replica_endpoint(0, (), 0.0) == "d:1"
+    assert routing.healthy_replicas(0, (), 0.0) == ["d:1", "c:1"]
     routing.mark_unreachable("d:1", 0.0)
-    assert routing.choose_replica_endpoint(0, (), 0.0) == "c:1"
-    assert routing.choose_replica_endpoint(0, {"c:1"}, 0.0) == "a:1", "the leader, although it is no longer a target"
-    assert routing.choose_replica_endpoint(7, {"a:1", "c:1"}, 0.0) == "x:1"
+    assert routing.healthy_replicas(0, (), 0.0) == ["c:1"]
+    assert routing.healthy_replicas(0, {"c:1"}, 0.0) == []
+    assert routing.healthy_replicas(None, {"c:1"}, 0.0) == ["a:1"]
 
 
 def test_the_topology_is_requested_at_most_once_a_second() -> None:

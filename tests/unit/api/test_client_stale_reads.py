@@ -1,8 +1,11 @@
 """Stale reads in the core of the client: endpoints, anchors, and the staleness of a query."""
 
 import random
+from collections import Counter
 
-from ringhold import Set
+import pytest
+
+from ringhold import Get, Set
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
@@ -28,7 +31,7 @@ def core_with_one_partition() -> ClientCore:
     return core
 
 
-def test_a_stale_read_goes_to_the_first_healthy_replica() -> None:
+def test_the_first_stale_read_goes_to_the_first_healthy_replica() -> None:
     """If that one does not serve, the next one is tried at once."""
     call = core_with_one_partition().get("k", None, "stale")
     effect = call.start(0.5)
@@ -38,6 +41,40 @@ def test_a_stale_read_goes_to_the_first_healthy_replica() -> None:
     effect = call.handle(AttemptFailed(error_for("NO_ENDPOINT", "gone")), 0.5)
     assert isinstance(effect, SendRequest), "no pause"
     assert effect.address == "a:1"
+
+
+def stale_page(core: ClientCore):
+    return core.page(Pages(query=query_request("i", "x", None, None, None), page_size=1, consistency="stale"), None)
+
+
+READS = {
+    "get": (lambda core: core.get("k", None, "stale"), ResponseReceived(kv_pb2.GetResponse())),
+    "missing key": (lambda core: core.get("k", None, "stale"), AttemptFailed(error_for("KEY_NOT_FOUND", "none"))),
+    "page": (stale_page, ResponseReceived(kv_pb2.GetByIndexResponse())),
+    "batch": (
+        lambda core: core.batch([Get("k", consistency="stale")], None, None).calls[0],
+        ResponseReceived(kv_pb2.BatchResponse(results=[{"get": {}}])),
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", READS)
+def test_stale_reads_follow_the_latency_and_spread_over_equally_near_replicas(kind: str) -> None:
+    core, (new_call, answer) = core_with_one_partition(), READS[kind]
+
+    def reads(count: int, **latencies_s: float) -> Counter[str]:
+        served: Counter[str] = Counter()
+        for _ in range(count):
+            call = new_call(core)
+            node = call.start(0.5).address[0]
+            call.handle(answer, 0.5 + latencies_s[node])
+            served[node] += 1
+        return served
+
+    assert reads(40, a=0.001, b=0.06)["b"] <= 4
+    reads(70, a=0.05, b=0.06)
+    assert 10 <= reads(40, a=0.05, b=0.06)["b"] <= 30
+    assert reads(40, a=0.05, b=0.001)["a"] <= 8
 
 
 def test_a_stale_answer_has_no_anchor() -> None:

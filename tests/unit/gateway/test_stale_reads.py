@@ -3,7 +3,7 @@
 import pytest
 from support.rows import set_of
 from support.small_cluster import NOT_SENT, REPLY_LOST, SmallCluster, SmallNode, small_cluster
-from support.virtual_time import eventually, virtual_time
+from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DataLoss, InvalidRequest, KeyNotFound, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
@@ -272,3 +272,20 @@ async def test_stale_page_with_missing_partitions() -> None:
         answer = await page(cluster, allow_partial=True)
         assert list(answer.missing_partitions) == cluster.partitions_of("c")
         assert age_of(answer) == (True, 0)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_gateway_without_a_replica_spreads_stale_reads_over_the_nearest() -> None:
+    async with small_cluster(*"abcd", replication_factor=3) as cluster:
+        await fill(cluster)
+        key, (far, *near) = cluster.key_elsewhere("a")
+        for node in [far, *near] * 3:
+            cluster.nodes["a"].gateway.router._proximity.record(node, 0.06 if node == far else 0.001)
+        await cluster.nodes["a"].gateway.mutate(kv_pb2.SetRequest(key=key), cluster.deadline)
+        await pass_time(1)
+        for read in (lambda: get(cluster, key), lambda: page(cluster)):
+            cluster.requests.clear()
+            for _ in range(12):
+                await read()
+            assert {target for _, target, _ in cluster.requests} == set(near)

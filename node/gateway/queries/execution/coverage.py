@@ -4,7 +4,7 @@ Each partition answers once per call, as of a moment within the call. The page t
 existed during the whole call (P4). Partitions whose leader moved or failed are queried again. The result is a complete
 page, or an error that names the missing partitions (P5). The approach resembles the coverage queries of Riak.
 
-A stale page is read from any replica: from this node where it has one, otherwise from other nodes.
+A stale page is read from any replica: from this node where it has one, otherwise from the nearest other node.
 """
 
 import asyncio
@@ -153,14 +153,9 @@ class PageQuestion(Question):
         for group in groups:
             asked, chosen = self._asked.setdefault(group, []), own
             if asked or group not in hosted:
-                others = [node for node in router.leader_cache.replicas(group) if node != own]
-                # The replica that was queried least. Among equals this node, a reachable one, and one that is queried
-                # for other groups anyway, so that fewer nodes are involved.
-                rank = {
-                    node: (asked.count(node), node != own, not router.is_reachable(node), node not in assigned)
-                    for node in ([own, *others] if group in hosted or not others else others)
-                }
-                chosen = min(rank, key=rank.__getitem__)
+                # Preferring the nodes that are queried for other groups anyway involves fewer of them.
+                others = list(router.other_replicas(group, preferred=assigned))
+                chosen = min([own, *others] if group in hosted or not others else others, key=asked.count)
             asked.append(chosen)
             assigned.setdefault(chosen, []).append(group)
         return assigned
