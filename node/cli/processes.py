@@ -12,10 +12,11 @@ from ...api._internal.host.durability import make_folder
 from ...api._internal.wire.addresses import parse_address
 from ...api.cli.errors import CommandFailed
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
-from ..local.children import PROBE_TIMEOUT_S, READY_TIMEOUT_S, STOP_TIMEOUT_S, LocalNode, serve_command
+from ..local.children import PROBE_TIMEOUT_S, STOP_TIMEOUT_S, LocalNode, serve_command
 from ..runtime.signals import exit_text, stop_signals
 
 POLL_INTERVAL_S = 0.05
+REPORT_INTERVAL_S = 15.0
 KILL_DELAY_S = 1.0  # a terminal and a wrapper (make, timeout) may deliver the same Ctrl-C twice
 READ_BYTES = 64 * 1024
 LINE_BYTES_MAX = 1024 * 1024
@@ -75,19 +76,20 @@ class NodeProcesses:
         await self.stop()
 
     async def wait_until_ready(self) -> None:
-        """Return when all nodes serve. Raises CommandFailed if one exits first, or after READY_TIMEOUT_S."""
+        """Return when all nodes serve, however long a busy machine needs. Raises CommandFailed if one exits first."""
+        now = asyncio.get_running_loop().time
+        started_at = reported_at = now()
         waiting = list(self._nodes)
-        try:
-            async with asyncio.timeout(READY_TIMEOUT_S):
-                while waiting := [node for node in waiting if not await is_ready(node.http)]:
-                    for name, process in self._processes.items():
-                        if process.returncode is not None:
-                            ended = exit_text(process.returncode)
-                            raise CommandFailed(f"{name} did not start: it {ended}; see its output above")
-                    await asyncio.sleep(POLL_INTERVAL_S)
-        except TimeoutError:
-            names = ", ".join(node.name for node in waiting)
-            raise CommandFailed(f"not ready after {READY_TIMEOUT_S:.0f} s: {names}") from None
+        while waiting := [node for node in waiting if not await is_ready(node.http)]:
+            for name, process in self._processes.items():
+                if process.returncode is not None:
+                    ended = exit_text(process.returncode)
+                    raise CommandFailed(f"{name} did not start: it {ended}; see its output above")
+            if now() - reported_at >= REPORT_INTERVAL_S:
+                reported_at = now()
+                for node in waiting:
+                    self._report(node.name, f"still starting after {reported_at - started_at:.0f} s; Ctrl-C stops it")
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     async def wait_until_exited(self) -> None:
         """Return when all processes have exited."""

@@ -43,7 +43,8 @@ def dev(
     """Run a local cluster for development.
 
     The cluster runs until Ctrl-C. When all nodes serve, `ready` and the endpoints are printed to stdout. The logs go to
-    stderr, and so does the address of the console; each line starts with the name of its node.
+    stderr, and so does the address of the console; each line starts with the name of its node. There is no time limit
+    for the start: slow nodes are reported every 15 seconds.
 
     The nodes are named node-1, node-2 and so on, and use all settings in the environment except TLS. With one or two
     nodes, the replication factor equals the number of nodes. If you reuse a `--data-dir`, start the same number of

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.ports import free_ports
+from support.virtual_time import virtual_time
 
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli import processes
@@ -33,6 +34,15 @@ async def test_occupied_port(tmp_path: Path) -> None:
         with pytest.raises(CommandFailed, match=f"can't listen on 127.0.0.1:{port}: Address already in use"):
             await NodeProcesses(nodes=[node(tmp_path, 1024, port)], report=print).__aenter__()
     assert not (tmp_path / "node-1").exists()
+
+
+@virtual_time
+async def test_a_slow_start_is_reported_and_awaited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = iter([False] * 100 + [True])
+    monkeypatch.setattr(processes, "is_ready", lambda _: asyncio.sleep(1, next(answers)))
+    lines: list[str] = []
+    await NodeProcesses(nodes=[node(tmp_path, 1, 2)], report=lambda _, line: lines.append(line)).wait_until_ready()
+    assert lines[-1] == "still starting after 94 s; Ctrl-C stops it"
 
 
 @pytest.mark.long
