@@ -115,7 +115,7 @@ class PageCall(ReadCall[Result]):
         accept = partial(_observed, party.accept, lambda *_: None)
         call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
         call._is_small = True
-        return call
+        return call if self._proximity is None else call.at_nearest_replica()
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
