@@ -37,6 +37,8 @@ class ClientRedirection:
 
     def __init__(self) -> None:
         self.cluster: LocalCluster | None = None
+        self.is_running = False
+        """False while a project's own cluster fixture is still waiting for the fixtures that it depends on."""
         self.is_wanted = False
         self.shared_fixtures: set[str] = set()
         """The fixtures of the tests that use `ringhold_cluster`."""
@@ -87,26 +89,23 @@ class ClientRedirection:
         self.expects_stray_calls = True
         if call is None or not self.shared_fixtures:
             return
+        from ..api.errors import RingholdWarning
+
         filename, line, endpoints = call
         message = f"this call went to {endpoints} instead of the test cluster, because {reason}"
         try:
-            warnings.warn_explicit(message, UserWarning, filename, line)
-        except UserWarning as warning:
-            warnings.showwarning(warning, UserWarning, filename, line)
+            warnings.warn_explicit(message, RingholdWarning, filename, line)
+        except RingholdWarning as warning:
+            warnings.showwarning(warning, RingholdWarning, filename, line)
 
 
 REDIRECTION = ClientRedirection()
 
 
-def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
     REDIRECTS.on_call = REDIRECTION.note_call  # this hook runs before any conftest.py is imported
     parser.addini("ringhold_nodes", "the number of nodes of the fixture ringhold_cluster", default="1")
     parser.addini("ringhold_keep_indexes", "also keep the indexes that tests declare", type="bool", default=False)
-    # pytest rewrites the asserts of every module in a package with a plugin, which slows down importing the client. It
-    # has no public way to take a package off that list.
-    rewritten = getattr(pluginmanager.rewrite_hook, "_must_rewrite", None)
-    if isinstance(rewritten, set):
-        rewritten.discard("ringhold")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -135,15 +134,21 @@ def pytest_unconfigure() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
+) -> Generator[None, Any, None]:
     """Redirects the backends as soon as the cluster runs, also if a project has its own fixture of that name."""
     if fixturedef.argname == SESSION_CLUSTER:
         outcome = yield
         if outcome.excinfo is None:
             redirect_backends(outcome.get_result())
             REDIRECTION.cluster = outcome.get_result()
+            REDIRECTION.is_running = True
+            request.addfinalizer(lambda: setattr(REDIRECTION, "is_running", False))
             REDIRECTION.update(is_wanted=REDIRECTION.is_wanted)
     elif fixturedef.scope == "function":
+        if REDIRECTION.is_wanted and REDIRECTION.is_running and fixturedef.argname != "_ringhold_test":
+            request.getfixturevalue("_ringhold_test")  # an autouse fixture would be added to unrelated tests too
         yield
     else:
         yield from set_up_wider_fixture(fixturedef)
@@ -179,7 +184,7 @@ def ringhold_session_cluster(
         yield cluster
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def _ringhold_test(request: pytest.FixtureRequest) -> Iterator[ExitStack]:
     """Surrounds a project's autouse fixtures, which need the environment too, and ends after their patches."""
     with pytest.MonkeyPatch.context() as patch, ExitStack() as cleanup:

@@ -99,6 +99,13 @@ def wider():
 def inherited_endpoints():
     return subprocess.check_output(["printenv", "RINGHOLD_ENDPOINTS"], text=True).strip()
 
+@pytest.fixture(autouse=True)
+def before_our_fixtures(request):
+    is_redirected = "ringhold_cluster" in request.fixturenames
+    assert (inherited_endpoints() not in repr(explicit)) == is_redirected
+    yield
+    assert (inherited_endpoints() not in repr(explicit)) == is_redirected
+
 @pytest.fixture(scope="module")
 def seeded(ringhold_session_cluster):
     assert inherited_endpoints() == ringhold_session_cluster.endpoints[0]
@@ -200,20 +207,18 @@ def test_a_cluster_that_starts_with_users(pytester):
 
 
 def test_the_plugin_disturbs_no_pytest(pytester):
-    """It needs no type that pytest 6 lacks, and the client's asserts are not rewritten like those of a plugin."""
+    """It needs no type that pytest 6 lacks, and adds no fixture to a test that uses none of ours."""
     pytester.makepyfile(
-        as_if_installed="""
+        as_in_pytest_6="""
         import pytest
         del pytest.Parser, pytest.Config, pytest.FixtureDef, pytest.PytestPluginManager
-        pytest.register_assert_rewrite("ringhold")
         """,
         test_it="""
-        def test_it():
-            import ringhold.api.limits
-            assert not hasattr(ringhold.api.limits, "@pytest_ar")
+        def test_it(request):
+            assert not [name for name in request.fixturenames if "ringhold" in name]
         """,
     )
-    pytester.runpytest_subprocess("-p", "as_if_installed", *PLUGIN).assert_outcomes(passed=1)
+    pytester.runpytest_subprocess("-p", "as_in_pytest_6", *PLUGIN).assert_outcomes(passed=1)
 
 
 def test_the_plugin_loads_neither_client_nor_node():
