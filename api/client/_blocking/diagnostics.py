@@ -7,7 +7,7 @@ The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/referen
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ..._internal.arguments import Duration, to_bytes
+from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
 from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
 from ..._internal.program_warnings import warn_program
@@ -145,7 +145,7 @@ class Diagnostics:
 
     def before_patches(self, operations: Iterable[object]) -> float:
         """Checks the patches among `operations`, and returns the seconds that its request took."""
-        keys = []
+        keys: list[Text] = []
         dotted: list[Path] = []
         for patch in operations:
             if isinstance(patch, Patch):
@@ -263,11 +263,17 @@ class Diagnostics:
         Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
         """
         kind = keys.key_type.kind
-        is_due = kind not in (bytes, str) and (before_write or self.is_enabled)
-        if is_due and self._is_new("key type", (keys.indexed_prefix, kind)):
+        subject = (keys.indexed_prefix, kind)
+        if kind in (bytes, str) or subject in self.sender.check_history.passed:
+            return
+        if before_write or (self.is_enabled and self._is_new("key type", subject)):
             from .._models.model_checks import key_type_mistakes
 
-            self._warn(key_type_mistakes(keys, self._sampler.outer_keys(keys.prefix)))
+            sample = self._sampler.outer_keys(keys.prefix)
+            mistakes = list(key_type_mistakes(keys, sample))
+            if sample and not mistakes:
+                self.sender.check_history.note_passed(subject)
+            self._warn(mistakes)
 
 
 class LookupDiagnostics(Diagnostics):
@@ -276,7 +282,7 @@ class LookupDiagnostics(Diagnostics):
     def __init__(
         self, owner: HasSender, name: str, value: object, options: Mapping[str, Any], key_prefix: bytes = b""
     ) -> None:
-        scope = Scope(key_prefix, options.get("hash_tag"), index=name)
+        scope = Scope(key_prefix, options.get("hash_tag"), index_name=name)
         super().__init__(owner, scope, options.get("filter"), options.get("timeout"))
         self.has_model |= isinstance(value, CheckedTuple)
         self._name = name

@@ -35,7 +35,7 @@ class Scope(NamedTuple):
     hash_tag: Text | None = None
     start: Text | None = None
     end: Text | None = None
-    index: str | None = None
+    index_name: str | None = None
 
 
 class Sampler:
@@ -92,8 +92,8 @@ class Sampler:
     def _first_records(self, scope: Scope, filter: Filter | None) -> list[Record]:
         from .._core.query_pages import QueryPages, criteria_of, query_request  # loaded on demand, for a fast start
 
-        if scope.index is not None and not scope.prefix:
-            lookup = wire.query_request(scope.index, None, None, None, None, None, scope.hash_tag)
+        if scope.index_name is not None and not scope.prefix:
+            lookup = wire.query_request(scope.index_name, None, None, None, None, None, scope.hash_tag)
             pages = Pages(query=wire.with_filter(lookup, filter), page_size=SAMPLE_RECORDS, with_records=True)
         elif scope.hash_tag:
             criteria = criteria_of(filter, scope.prefix or b"", scope.hash_tag, allow_scan=True)

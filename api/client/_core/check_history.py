@@ -14,7 +14,7 @@ class CheckHistory:
     def __init__(self) -> None:
         self._scopes: defaultdict[str, dict[Hashable, set[Hashable]]] = defaultdict(dict)
         self.passed: set[Hashable] = set()
-        """The filters that are safe for a bulk write. That check is never skipped because of a limit."""
+        """The checks before bulk writes that have passed. Such a check is never skipped because of a limit."""
 
     def claim(self, check: str, subject: Hashable, scope: Hashable) -> bool:
         """Returns whether the caller is the first to ask, and is within the limits."""
