@@ -1,5 +1,7 @@
 """Reads the pages of instants and journals from the replicas of this node, in short steps that yield to others."""
 
+from functools import partial
+
 from google.protobuf.message import DecodeError
 
 from ...api.errors import Overloaded, Reason, RingholdError
@@ -8,18 +10,20 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import InstantPageReply, Reply, 
 from ...api.proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadInstantResponse
 from ...ring.topology import group_of_partition
 from ..context import NodeContext
-from ..replication.command_latency import CommandLatency
+from ..replication.pacer import Job, Pacer
 from ..replication.pending import only_copy_damaged
 from ..replication.replicas import ReplicaSet
 from ..snapshots.throttle import SnapshotThrottle
 from ..statemachine.instants import ReadStep
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
-from .pace import InstantPacer, JournalPacer
 
 PAGE_BYTES_MAX = 512 * KIB
 PAGE_S_MAX = 0.25
 """A page ends with the step that reaches one of these, so that a throttled replica still answers in time."""
+
+LOOP_SHARE = 1 / 3
+"""Of the event loop's time. Raising it speeds up a backup that the nodes limit, and delays more commands."""
 
 READERS_MAX = 16
 """Pages that a node reads at a time. They share one throttle, so more would only wait for longer."""
@@ -28,13 +32,15 @@ READERS_MAX = 16
 class InstantPages:
     """It has the limit on bytes that snapshots have, and slows down if commands suffer."""
 
-    def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, latency: CommandLatency) -> None:
+    def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, pacer: Pacer) -> None:
         self._engine = context.engine
         self._clock = context.clock
         self._replica_set = replica_set
         rate = context.settings.snapshot_bytes_per_s_max
-        self._throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=rate, pacer=InstantPacer(latency))
-        self._journal_throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=0, pacer=JournalPacer())
+        throttle = partial(SnapshotThrottle, clock=context.clock, loop_share=LOOP_SHARE)
+        self._throttle = throttle(bytes_per_s_max=rate, pace=partial(pacer.observe_work, Job.BACKUP))
+        # A journal has only what was just written, at a far higher cost. Reading it more slowly would only add lag.
+        self._journal_throttle = throttle(bytes_per_s_max=0, pace=lambda _: 1.0)
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:

@@ -55,7 +55,7 @@ class BackupService:
         self._gateway = gateway
         self._router = router = gateway.router
         leader = BackupLeader(context, replication)
-        pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
+        pages = InstantPages(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
         self._pages = pages
         self._peers = BackupPeers(
             router,

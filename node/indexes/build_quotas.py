@@ -69,6 +69,10 @@ class BuildQuotas:
         self._read_mode = read_mode
         self._room = BuildRoom()
 
+    @property
+    def are_set(self) -> bool:
+        return bool(self._sums.quotas)
+
     async def check(self, user: Permissions | None, prefix: bytes, deadline: float) -> None:
         """Whether a build may begin. Raises QuotaExceeded, or another RingholdError."""
         full = [quota for quota, share in self._shares(user, prefix).items() if share <= 0]

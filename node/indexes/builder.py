@@ -6,6 +6,9 @@ A partition that has nothing to build takes the steps of its survey (survey.py).
 Followers apply each step as soon as it is committed, because applying many at once would delay client commands.
 """
 
+import asyncio
+from itertools import islice
+
 from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
@@ -15,6 +18,7 @@ from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.submitter import Submitter
+from ..replication.pacer import Job
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..runtime.slices import with_pauses
@@ -26,6 +30,7 @@ from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Reader
 from .build_quotas import BuildQuotas, BuildRoom
+from .build_schedule import BuildSchedule
 from .expired_records import is_expired, remove_expired
 from .step_draft import StepDraft
 from .survey import next_survey_step
@@ -35,13 +40,13 @@ STEP_RECORDS_MAX = 256
 STEP_BYTES_MAX = 256 * KIB
 """What a step reads. Raising them saves commits, and delays the commands of clients for longer."""
 SMALL_STEP_RECORDS_MAX = 64
-"""For replicas of earlier releases, which apply steps more slowly, and for claims, which must fit into one command."""
+"""While clients write, because their commands wait behind a step on every replica. Also for replicas of earlier
+releases, which apply steps more slowly, and for claims, which must fit into one command."""
 
-PAUSE_FACTOR, PAUSE_FACTOR_BUSY = 1, 4
-"""The pause after a step, as a multiple of the time until it was applied, which grows with the load of its replicas.
-The second is for a node with more than BUSY_COMMANDS in progress. Lowering them speeds up builds and slows clients."""
-BUSY_COMMANDS = 4
 PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
+
+CLAIMING_ROUND_TRIPS = 5
+"""Preparing and finishing the claims take two each, through other leaders, and the decision takes one."""
 
 CLAIMING_S_MAX = 3.0
 """How long a step of a unique index may wait for locks and other partitions, before the other builds get their turn."""
@@ -62,6 +67,8 @@ class IndexBuilder:
         self._router = submitter.router
         self._submitter = submitter
         self._quotas = quotas
+        self._schedule = BuildSchedule()
+        self._is_running = False
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
 
@@ -79,7 +86,8 @@ class IndexBuilder:
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
         if self._has_work(group) or self._needs_survey(group):
-            if not self._unfinished:
+            if not self._is_running:
+                self._is_running = True
                 self._context.supervisor.spawn("index_builder", self._run())
             self._unfinished[group] = None
 
@@ -94,21 +102,38 @@ class IndexBuilder:
         return bool(state.catalog_stamp) and (state.survey != DONE or lacks_nesting)
 
     async def _run(self) -> None:
-        """One step at a time. Staying in one partition, each step tells the followers that the last is committed."""
-        clock, admission = self._context.clock, self._replication.admission
+        """Staying in the same partitions, each step tells the followers that the last is committed."""
+        self._schedule = BuildSchedule()
         while self._unfinished:
-            group, began = next(iter(self._unfinished)), clock.now()
-            try:
-                if not (await self._take_step(group) or await self._take_survey_step(group)):
-                    del self._unfinished[group]
-                    continue
-            except PEER_ERRORS:  # a full disk, overload, a transaction or another leader: the stored position stays
-                self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
-                pause_s = PAUSE_S_MAX
-            else:
-                factor = PAUSE_FACTOR_BUSY if admission.pending_commands > BUSY_COMMANDS else PAUSE_FACTOR
-                pause_s = (clock.now() - began) * factor
-            await clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
+            await self._context.clock.sleep(await self._take_round())
+        self._is_running = False
+
+    async def _take_round(self) -> float:
+        """Take a step in each of the first partitions. Returns the pause before the next round."""
+        clock, pacer = self._context.clock, self._replication.pacer
+        # A step must be applied before the next one can know what is left of a quota.
+        groups = list(islice(self._unfinished, 1 if self._quotas.are_set else self._schedule.partitions))
+        began = clock.now()
+        steps = sum(await asyncio.gather(*map(self._advance, groups)))
+        if not steps:
+            is_blocked = any(group in self._unfinished for group in groups)
+            return PAUSE_S_MAX if is_blocked else 0.0
+        now = clock.now()
+        factor = pacer.observe_work(Job.INDEX_BUILD, now)
+        pause_s = self._schedule.end_round(
+            steps=steps, took_s=now - began, factor=1.0 if pacer.is_idle(now) else factor
+        )
+        return min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
+
+    async def _advance(self, group: int) -> bool:
+        """Returns whether the group has taken a step."""
+        try:
+            if await self._take_step(group) or await self._take_survey_step(group):
+                return True
+            del self._unfinished[group]
+        except PEER_ERRORS:  # a full disk, overload, a transaction or another leader: the stored position stays
+            self._unfinished[group] = self._unfinished.pop(group)  # it must not hold up the others
+        return False
 
     async def _take_step(self, group: int) -> bool:
         """False if there is nothing to do here."""
@@ -124,7 +149,11 @@ class IndexBuilder:
                 return False
             room = self._quotas.room_for_step(index.entry, machine.state.mode)
             level = self._context.topology_store.topology.feature_level
-            step = await with_pauses(next_step(engine, group, stamp, index, room, level), work_max=SLICE_WORK_MAX)
+            is_idle = self._replication.pacer.is_idle(self._context.clock.now())
+            records_max = STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX
+            step = await with_pauses(
+                next_step(engine, group, stamp, index, room, level, records_max), work_max=SLICE_WORK_MAX
+            )
             if not self._has_work(group):
                 return False
             unfit = [record.key for record in step.records[:] if record.problem]
@@ -191,7 +220,8 @@ class IndexBuilder:
         if not step.next:
             figures = {"partition": partition_of_group(group), "index": index.entry.name}
             self._context.log("index_pass_ending", **figures, records=index.records_done + step.examined)
-        await applied
+        round_trips = 1 + (CLAIMING_ROUND_TRIPS if _takes_claims(index) else 0)
+        self._schedule.observe_commit((await applied).stages.sync_s, round_trips=round_trips)
 
 
 def next_step(
@@ -201,6 +231,7 @@ def next_step(
     index: LocalIndex,
     room: BuildRoom | None = None,
     level: int = LARGE_STEPS_LEVEL,
+    records_max: int = STEP_RECORDS_MAX,
 ) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
@@ -209,7 +240,7 @@ def next_step(
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(index.entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
     is_small = level < LARGE_STEPS_LEVEL or _takes_claims(index)
-    limit = min(STEP_RECORDS_MAX, SMALL_STEP_RECORDS_MAX) if is_small else STEP_RECORDS_MAX
+    limit = min(records_max, STEP_RECORDS_MAX, SMALL_STEP_RECORDS_MAX if is_small else records_max)
     rows = reader.scan(start, end, limit=limit, bytes_max=STEP_BYTES_MAX)
     return (yield from StepDraft(stamp=stamp, index=index, room=room or BuildRoom()).fill(rows))
 

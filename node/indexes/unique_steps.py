@@ -10,6 +10,7 @@ from ...api.errors import Overloaded, Reason
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
 from ..gateway.outcomes import applied_outcome
 from ..gateway.submitter import Submitter
+from ..replication.proposals import BUILD_ID_PREFIX
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
 from ..statemachine.operations import Command, encode_index_record
 
@@ -27,7 +28,7 @@ async def claim_entries(
     pending: Sequence[StepRecord] = [record for record in step.records if record.entries]
     while pending:
         operations = [encode_index_record(each.key, each.version, step.stamp, each.entries) for each in pending]
-        request_id = b"build/" + rng.randbytes(16)
+        request_id = BUILD_ID_PREFIX + rng.randbytes(16)
         command = Command(request_id, operations=b"".join(operations), operation_count=len(pending), owner=b"")
         applied = await submitter.submit(group, command, submitter.router.clock.now() + timeout_s)
         unsettled = []

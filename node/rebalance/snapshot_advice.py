@@ -16,10 +16,10 @@ from ..context import NodeContext
 from ..peers.bandwidth import can_send
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent
 from ..raft.standing import Standing
+from ..replication.pacer import FACTOR_MIN
 from ..replication.replication import Replication
 from ..snapshots import table_walk
 from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
-from ..snapshots.pace import FACTOR_MIN
 
 INTERVAL_S = 4.0
 """The speed of a replay is measured over this time."""

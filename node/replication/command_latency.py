@@ -1,8 +1,8 @@
-"""Measures the latency of commands, so that snapshot transfers can be slowed down before they delay commands.
+"""Measures the latency of clients' commands, so that background work can be slowed down when it delays them.
 
-The recent p99 is compared with a *baseline*, the p99 while no snapshot is transferred. Latencies are counted in buckets
+The recent p99 is compared with a *baseline*, the p99 while no background job runs. Latencies are counted in buckets
 whose width grows with the latency, and in windows of one second. One observation takes less than a microsecond. Pure.
-See docs/operate/scale.md.
+See pacer.py.
 """
 
 from collections import deque
@@ -13,14 +13,14 @@ from math import inf, log2
 WINDOW_S = 1.0
 WINDOWS = 4
 """Complete windows that count as recent, in addition to the current one. Raising it gives steadier figures, which show
-later that transfers are too fast."""
+later that jobs are too fast."""
 
 SAMPLES_MIN = 50
 """The minimum number of commands for a p99. With fewer than twice as many, the p99 is the slowest command."""
 
-SNAPSHOT_EFFECT_S = 5.0
-"""How long after the last chunk of a snapshot the baseline is measured again. Until then disk and engine still work on
-the copied data."""
+WORK_EFFECT_S = 5.0
+"""How long after the last step of a job the baseline is measured again. Until then disk and engine still work on
+its data."""
 
 BASELINE_FALL, BASELINE_RISE = 1 / 4, 1 / 16
 """How far the baseline moves towards the p99 of a new window: quickly if it is lower, because a load may have ended,
@@ -33,31 +33,33 @@ BUCKETS = STEPS_PER_OCTAVE * 26
 
 
 class CommandLatency:
-    """The p99 of the commands that were proposed on this node, from proposal to outcome."""
+    """The p99 of the clients' commands that were proposed on this node, from proposal to outcome."""
 
     def __init__(self, now: float) -> None:
         self._window_ends_at = now + WINDOW_S
         self._current = [0] * BUCKETS
         self._recent: deque[Sequence[int]] = deque(maxlen=WINDOWS)
         self._baseline_s: float | None = None
-        self._last_chunk_at = -inf
+        self._last_work_at = -inf
+        self.last_command_at = -inf
 
     def observe(self, seconds: float, now: float) -> None:
         """Count a command that has its outcome."""
         if now >= self._window_ends_at:
             self._rotate(now)
+        self.last_command_at = now
         bucket = int(STEPS_PER_OCTAVE * log2(1 + seconds * MICROS_PER_S))
         self._current[bucket if bucket < BUCKETS else -1] += 1
 
-    def observe_snapshot_chunk(self, now: float) -> None:
-        """Note that a chunk of a snapshot was sent or received."""
+    def observe_background_work(self, now: float) -> None:
+        """Note that a background job has taken a step."""
         if now >= self._window_ends_at:
             self._rotate(now)
-        self._last_chunk_at = now
+        self._last_work_at = now
 
     def is_baseline(self, now: float) -> bool:
-        """Whether no snapshot is being transferred, so that latencies count towards the baseline."""
-        return now - self._last_chunk_at >= SNAPSHOT_EFFECT_S
+        """Whether no background job runs, so that latencies count towards the baseline."""
+        return now - self._last_work_at >= WORK_EFFECT_S
 
     def p99_s(self, now: float, samples_min: int = SAMPLES_MIN) -> float | None:
         """The p99 of recent commands; None if there were too few."""
@@ -67,14 +69,14 @@ class CommandLatency:
 
     @property
     def baseline_p99_s(self) -> float | None:
-        """The approximate p99 without snapshot transfers; None if there were always too few commands.
+        """The approximate p99 without background jobs; None if there were always too few commands.
 
-        It does not change during transfers, and while there are no commands.
+        It does not change during jobs, and while there are no commands.
         """
         return self._baseline_s
 
     def reset_recent(self) -> None:
-        """Forget the recent latencies, but not the baseline. Call it when the rate of transfers has changed."""
+        """Forget the recent latencies, but not the baseline. Call it when the rate of jobs has changed."""
         self._current = [0] * BUCKETS
         self._recent.clear()
 

@@ -124,6 +124,8 @@ class PendingCommand(msgspec.Struct, eq=False):
     """Set for the first command of an entry."""
     changed_bytes: int = 0
     """See `Applied`."""
+    is_foreground: bool = False
+    """Whether the pacer watches its latency."""
 
     def is_abandoned(self) -> bool:
         """Whether all callers have gone, or have reached their deadlines."""
@@ -134,7 +136,7 @@ class CommandAdmission:
     """Counts the pending commands of this node, and refuses more than `commands_max` or `bytes_max`.
 
     It also refuses commands that would wait for too long, except in the system group. `latency` contains the
-    commands that were applied recently, and `commit_times` all of them.
+    foreground commands that were applied recently, and `commit_times` all commands.
     """
 
     def __init__(
@@ -216,7 +218,8 @@ class CommandAdmission:
 
     def record_applied(self, pending: PendingCommand, now: float) -> None:
         took_s = now - pending.proposed_at
-        self.latency.observe(took_s, now)
+        if pending.is_foreground:
+            self.latency.observe(took_s, now)
         self.commit_times.observe(took_s)
         self._backlog_limit.record(pending.backlog, took_s, now)
 

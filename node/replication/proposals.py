@@ -94,9 +94,13 @@ class Origin(NamedTuple):
     command_id: CommandId | None = None
     ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
     needed_claims: bytes | None = None
+    is_foreground: bool = False
 
 
 OF_THE_NODE = Origin()
+
+BUILD_ID_PREFIX = b"build/"
+"""Starts the request ids under which a build claims unique values."""
 
 
 class Proposals:
@@ -236,7 +240,7 @@ class Proposals:
             logged,
             anchor_ms,
             max(1, command.operation_count),
-            origin=Origin(command_id, ahead_ms_max, needed_claims),
+            origin=Origin(command_id, ahead_ms_max, needed_claims, is_foreground(command)),
             is_urgent=command.step is not None and holds_locks(command),
             stored_bytes=cost_of(logged, operations).stored if operations else 0,
         )
@@ -397,6 +401,7 @@ class Proposals:
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
         pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
+        pending.is_foreground = origin.is_foreground
         if origin.needed_claims is not None:
             verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=origin.needed_claims)
             # Not at once: callers take a future that is done already for a rejection.
@@ -422,6 +427,16 @@ class Proposals:
             # The estimates for other commands are too high, and the next check of the device replaces them.
             is_temporary = reserve.would_admit_alone(stored_bytes)
             raise disk_full_error("the leader's disk has no room for this request", is_temporary=is_temporary)
+
+
+def is_foreground(command: Command | ParsedCommand) -> bool:
+    """Whether the pacer watches the command. A build must not mistake its own commands for those of clients.
+
+    Of the steps of a transaction, only the decision has the request id that tells them apart.
+    """
+    if command.step is not None and not command.step.HasField("decide"):
+        return False
+    return not command.request_id.startswith(BUILD_ID_PREFIX)
 
 
 def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> Sliced[list[Operation]]:

@@ -66,6 +66,7 @@ from .liveness import Liveness
 from .log_clocks import LogClocks
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
+from .pacer import Pacer
 from .pending import (
     BACKLOG_BYTES_MIN,
     CommandAdmission,
@@ -188,6 +189,7 @@ class Replication:
         self.disk_health = DiskHealth(support, self._replicas.values)
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
+        self.pacer = Pacer(self.command_latency, clock.now())
         self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
         self.write_loop = write_loop = WriteLoop(

@@ -226,14 +226,14 @@ class Scrubber:
                 async for _ in steps:
                     if self._clock.now() - self._saved_at >= SAVE_INTERVAL_S:
                         await self._save_durably()
-                    await self._wait_for_snapshots()
+                    await self._wait_for_paced_jobs()
                     if self._requested is not None or self._is_closed:
                         break
             if scrub_pass.is_done:
                 await self._clock.sleep(PASS_INTERVAL_S)
 
-    async def _wait_for_snapshots(self) -> None:
-        """Pause the scrub in the background during snapshot transfers, because these already delay commands."""
+    async def _wait_for_paced_jobs(self) -> None:
+        """Pause the background scrub during snapshot transfers, backups and builds, which already delay commands."""
         while not (self._latency.is_baseline(self._clock.now()) or self._requested or self._is_closed):
             await self._clock.sleep(SNAPSHOT_POLL_S)
 

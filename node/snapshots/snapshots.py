@@ -1,26 +1,27 @@
 """Builds the parts that copy groups: to replicas that need more than the log has, and from other nodes."""
 
 import asyncio
+from functools import partial
 
 from ..context import NodeContext
+from ..replication.pacer import Job
 from ..replication.replication import Replication
 from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller
-from .pace import SnapshotPacer
 from .source import SnapshotSource
 from .throttle import SnapshotThrottle
 from .transfer_log import TransferLog
 
 
 class Snapshots:
-    """The source and the installer. Both slow down by one `pace`, which watches the latency of commands."""
+    """The source and the installer. Both follow the node's pacer."""
 
     def __init__(self, *, context: NodeContext, replication: Replication, fetch: FetchSnapshot) -> None:
         engine, clock, rate = context.engine, context.clock, context.settings.snapshot_bytes_per_s_max
         self._supervisor = context.supervisor
         self._topology_store = context.topology_store
         self._installer_tasks: list[asyncio.Task[None]] = []
-        self.pace = SnapshotPacer(replication.command_latency, clock.now())
-        sending, receiving = (SnapshotThrottle(clock=clock, bytes_per_s_max=rate, pacer=self.pace) for _ in range(2))
+        pace = partial(replication.pacer.observe_work, Job.SNAPSHOT)
+        sending, receiving = (SnapshotThrottle(clock=clock, bytes_per_s_max=rate, pace=pace) for _ in range(2))
         self.source = SnapshotSource(
             replication=replication,
             clock=clock,

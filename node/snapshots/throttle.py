@@ -1,7 +1,7 @@
 """Limits snapshot transfers: bytes per second, and the share of the event loop's time. The pacer lowers both limits."""
 
+from collections.abc import Callable
 from math import inf
-from typing import Protocol
 
 from ..runtime.clock import Clock
 
@@ -20,19 +20,17 @@ BYTES_PER_S_MIN = 1024 * 1024
 """The pacer does not lower the limit below this, because a chunk must arrive before its stream times out."""
 
 
-class Pacer(Protocol):
-    def observe_chunk(self, now: float) -> float:
-        """Note that a chunk has passed. Returns the factor for both limits, above 0 and at most 1."""
-
-
 class SnapshotThrottle:
     """Token buckets that are shared by all snapshots of one direction, first come, first served."""
 
-    def __init__(self, *, clock: Clock, bytes_per_s_max: int, pacer: Pacer) -> None:
-        """`bytes_per_s_max` 0 means unlimited."""
+    def __init__(
+        self, *, clock: Clock, bytes_per_s_max: int, pace: Callable[[float], float], loop_share: float = LOOP_SHARE_MAX
+    ) -> None:
+        """`bytes_per_s_max` 0 means unlimited. `pace` gets each chunk's time, and returns a factor for both limits."""
         self._clock = clock
         self._bytes_per_s_max = bytes_per_s_max
-        self._pacer = pacer
+        self._pace = pace
+        self._loop_share = loop_share
         self._bytes_free_at = -inf
         self._loop_free_at = -inf
         self._urgent_free_at = -inf
@@ -44,13 +42,13 @@ class SnapshotThrottle:
         urgent chunk waits only for that, and neither for the rate limit nor for the pacer.
         """
         now = self._clock.now()
-        factor = self._pacer.observe_chunk(now)
+        factor = self._pace(now)
         worked_s = min(worked_s, CHUNK_WORK_S_MAX)
         if is_urgent:
-            self._urgent_free_at = max(self._urgent_free_at, now - worked_s) + worked_s / LOOP_SHARE_MAX
+            self._urgent_free_at = max(self._urgent_free_at, now - worked_s) + worked_s / self._loop_share
             await self._clock.sleep(max(0.0, self._urgent_free_at - now))
             return
-        self._loop_free_at = max(self._loop_free_at, now - worked_s) + worked_s / (LOOP_SHARE_MAX * factor)
+        self._loop_free_at = max(self._loop_free_at, now - worked_s) + worked_s / (self._loop_share * factor)
         free_at = self._loop_free_at
         if self._bytes_per_s_max:
             rate = max(factor * self._bytes_per_s_max, min(self._bytes_per_s_max, BYTES_PER_S_MIN))

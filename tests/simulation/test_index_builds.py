@@ -21,6 +21,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_UNKNOWN,
 )
 from ringhold.node.indexes import builder
+from ringhold.node.replication.pacer import IDLE_AFTER_S
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, encode_derived
 from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.storage import keyspace
@@ -232,3 +233,44 @@ async def test_an_index_is_dropped_in_the_middle_of_its_build():
         await create(node, prefix=b"k1")
         await settled(node)
         assert (await found(node, b"x"), await damage_on(node)) == (11, [])
+
+
+@pytest.mark.parametrize(("is_writing", "step_records"), [(False, 8), (True, 2)])
+@virtual_time
+async def test_steps_are_small_only_while_clients_write(monkeypatch, is_writing, step_records):
+    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 8)
+    monkeypatch.setattr(builder, "SMALL_STEP_RECORDS_MAX", 2)
+    examined = []
+    propose = builder.IndexBuilder._propose
+
+    async def recording(self, group, index, step):
+        examined.append(step.examined)
+        await propose(self, group, index, step)
+
+    monkeypatch.setattr(builder.IndexBuilder, "_propose", recording)
+    async with cluster(1) as made:
+        node = made.node(0)
+        await load(node)
+        await pass_time(2 * IDLE_AFTER_S)
+        if is_writing:
+            await put(node, b"k0", Y)
+        await create(node)
+        await settled(node)
+    assert (max(examined), sum(examined)) == (step_records, RECORDS)
+
+
+@virtual_time
+async def test_the_pacer_tells_the_claims_of_a_build_from_those_of_clients():
+    async with cluster(1) as made:
+        node = made.node(0)
+        for number in range(8):
+            await put(node, b"k%d" % number, b'{"a": %d}' % number)
+        latency = node.replication.command_latency
+        loaded_at = latency.last_command_at
+        await pass_time(1)
+        definition = {"name": "i", "fields": ["a"], "unique": True}
+        await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
+        assert latency.last_command_at == loaded_at
+        await put(node, b"new", X)
+        assert latency.last_command_at > loaded_at

@@ -16,10 +16,10 @@ from support.virtual_time import eventually
 
 from ringhold.node.datadir.disk_space import Reserve
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
+from ringhold.node.replication.pacer import Job
 from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.pace import SnapshotPacer
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
 from ringhold.node.snapshots.transfer_log import TransferLog
@@ -184,7 +184,7 @@ class GroupsCluster:
         self.network.add(node_id, replication.inbox)
         replication.liveness.set_peers(self.other_ids(node_id))
         replication.transfers.preferred_leaders = dict.fromkeys(self._group_ids, self._node_ids[0])
-        pace = SnapshotPacer(replication.command_latency, self.clock.now())
+        pace = partial(replication.pacer.observe_work, Job.SNAPSHOT)
 
         def log(event: str, /, **figures: object) -> None:
             self.events.append((node_id, event, figures))
@@ -195,14 +195,14 @@ class GroupsCluster:
             warn=log,
             clock=self.clock,
             rng=Random(node_id),
-            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
+            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
         )
         installer = SnapshotInstaller(
             engine=engine,
             replica_set=replication.replica_set,
             fetch=wire.fetch_snapshot,
             clock=self.clock,
-            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pacer=pace),
+            throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
             log=TransferLog(log=log, warn=log, target=node_id, name_of=str),
             disk_reserve=Reserve(0),
         )

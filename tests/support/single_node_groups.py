@@ -12,6 +12,7 @@ from support.virtual_time import end_tasks, eventually
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.replication.pending import Applied
+from ringhold.node.replication.proposals import Origin
 from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.statemachine.contract import initial_state, load_state
@@ -74,7 +75,7 @@ def propose(
     """Propose a command with the anchor that a gateway would use."""
     anchor = replicas.groups.log_time_ms(group) if anchor_ms is None else anchor_ms
     command = command_of(*operations, request_id=request_id, anchor_ms=anchor)
-    return replicas.proposals.propose(group, command, anchor, len(operations))
+    return replicas.proposals.propose(group, command, anchor, len(operations), origin=Origin(is_foreground=True))
 
 
 def rows_of(engine: Engine, group: int) -> dict[bytes, StoredRecord]:

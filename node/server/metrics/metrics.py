@@ -287,11 +287,11 @@ class NodeCollector:
         yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_copies)
         yield from copy_metrics(installer.copies())
         now, latency = self._clock.now(), self._node.replication.command_latency
-        ratio = self._node.snapshots.pace.rate_factor(now)
-        yield gauge("ringhold_snapshot_rate_ratio", "Fraction of the rate limit that snapshots may use now.", ratio)
-        recent = "99th percentile of the latency of the commands of the last five seconds; 0 if there were none."
+        ratio = self._node.replication.pacer.rate_factor(now)
+        yield gauge("ringhold_snapshot_rate_ratio", "Fraction of their full rate that background jobs may use.", ratio)
+        recent = "99th percentile of the latency of client commands in the last five seconds; 0 if there were none."
         yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now, samples_min=1) or 0)
-        baseline = "99th percentile of the latency of commands while no snapshots were copied; 0 if there are too few."
+        baseline = "99th percentile of the latency of client commands without background jobs; 0 if there are too few."
         yield gauge("ringhold_command_latency_baseline_p99_seconds", baseline, latency.baseline_p99_s or 0)
 
     def _gossip(self) -> Iterable[Family]:

@@ -452,12 +452,12 @@ async def test_the_background_scrub_waits_for_snapshots() -> None:
         scrubs = scrubber(engine, replication, bytes_per_s=100_000)
         running = asyncio.ensure_future(scrubs.run())
         await pass_time(FIRST_PASS_DELAY_S + 2)
-        replication.command_latency.observe_snapshot_chunk(LoopClock().now())
+        replication.command_latency.observe_background_work(LoopClock().now())
         await pass_time(1)
         before = scrubs.bytes_read
         assert before > 0
         for _ in range(10):
-            replication.command_latency.observe_snapshot_chunk(LoopClock().now())
+            replication.command_latency.observe_background_work(LoopClock().now())
             await pass_time(3)
         assert (scrubs.bytes_read, scrubs.last_pass_age_s) == (before, None)
         await eventually(lambda: scrubs.last_pass_age_s is not None, 60)

@@ -14,11 +14,9 @@ from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.command_latency import CommandLatency
 from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots import chunks, source
-from ringhold.node.snapshots.pace import SnapshotPacer
 from ringhold.node.snapshots.source import VIEW_KEEP_S, SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
 
@@ -34,11 +32,6 @@ async def fill(nodes: GroupsCluster, *groups: int, count: int = 40) -> None:
         for group in groups:
             await propose(nodes["n1"].replication, group, set_of(b"%d" % number, bytes(50)), request_id=b"%d" % number)
         await pass_time(0.05)
-
-
-def unlimited_pacer(clock: LoopClock) -> SnapshotPacer:
-    """A pacer of a node without commands."""
-    return SnapshotPacer(CommandLatency(clock.now()), clock.now())
 
 
 async def refusal_of(stream: Chunks) -> SnapshotRefusal:
@@ -61,7 +54,7 @@ def request_snapshot(
 async def test_the_byte_rate_is_limited() -> None:
     """All transfers share the rate, with a short burst at most. 0 means unlimited."""
     clock = LoopClock()
-    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=1_000, pacer=unlimited_pacer(clock))
+    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=1_000, pace=lambda _: 1.0)
     began = clock.now()
     await throttle.spend(100, 0)
     assert clock.now() - began <= 0.001
@@ -74,7 +67,7 @@ async def test_the_byte_rate_is_limited() -> None:
         await throttle.spend(200, 0)
     assert 1.8 <= clock.now() - began <= 2.1
     began = clock.now()
-    await SnapshotThrottle(clock=clock, bytes_per_s_max=0, pacer=unlimited_pacer(clock)).spend(10**12, 0)
+    await SnapshotThrottle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0).spend(10**12, 0)
     assert clock.now() == began
 
 
@@ -82,7 +75,7 @@ async def test_the_byte_rate_is_limited() -> None:
 async def test_transfers_use_at_most_half_of_the_event_loop() -> None:
     """After a chunk the loop is free for as long as the chunk took. Several transfers share this limit."""
     clock = LoopClock()
-    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=0, pacer=unlimited_pacer(clock))
+    throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=0, pace=lambda _: 1.0)
     await pass_time(1.0)
     began = clock.now()
     await throttle.spend(1, 0.004)

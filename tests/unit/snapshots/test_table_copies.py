@@ -179,7 +179,7 @@ async def test_the_cpu_time_of_a_child_paces_its_tables(monkeypatch):
     async with groups_cluster(1) as nodes:
         for node in nodes.nodes.values():
             node.engine.tables = MemoryTables(node.engine, Random(0), 0)
-            monkeypatch.setattr(node.source._throttle._pacer, "observe_chunk", lambda _: 1 / 8)
+            monkeypatch.setattr(node.source._throttle, "_pace", lambda _: 1 / 8)
         for number in range(12):
             await propose(nodes["n1"].replication, 1, set_of(b"%d" % number, b"v"), request_id=b"%d" % number)
         nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")

@@ -1,4 +1,4 @@
-"""Snapshot transfers slow down while commands are slow, but they always finish."""
+"""Background jobs slow down while commands are slow, but they always finish."""
 
 import pytest
 from support.groups_cluster import groups_cluster
@@ -6,9 +6,10 @@ from support.rows import set_of
 from support.single_node_groups import propose
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.node.replication.command_latency import SAMPLES_MIN, SNAPSHOT_EFFECT_S, CommandLatency
+from ringhold.node.indexes.build_schedule import BuildSchedule
+from ringhold.node.replication.command_latency import SAMPLES_MIN, WORK_EFFECT_S, CommandLatency
+from ringhold.node.replication.pacer import FACTOR_MIN, GOOD_P99_S, GROWTH, Job, Pacer
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.snapshots.pace import FACTOR_MIN, GOOD_P99_S, GROWTH, SnapshotPacer
 from ringhold.node.snapshots.throttle import (
     BURST_S,
     BYTES_PER_S_MIN,
@@ -27,7 +28,7 @@ class Load:
     def __init__(self) -> None:
         self.now = 0.0
         self.latency = CommandLatency(self.now)
-        self.pacer = SnapshotPacer(self.latency, self.now)
+        self.pacer = Pacer(self.latency, self.now)
 
     def pass_seconds(
         self, count: int, latency_ms: float, per_s: int = PER_S, *, is_transferring: bool = False
@@ -36,11 +37,13 @@ class Load:
         factors = []
         for began in range(int(self.now), int(self.now) + count):
             if is_transferring:
-                self.pacer.observe_chunk(began)
+                self.pacer.observe_work(Job.SNAPSHOT, began)
             for number in range(per_s):
                 self.latency.observe(latency_ms / 1000, began + number / per_s)
             self.now = began + 1
-            factors.append(self.pacer.observe_chunk(self.now) if is_transferring else self.pacer.rate_factor(self.now))
+            factors.append(
+                self.pacer.observe_work(Job.SNAPSHOT, self.now) if is_transferring else self.pacer.rate_factor(self.now)
+            )
         return factors
 
 
@@ -81,7 +84,7 @@ def test_the_baseline_ignores_latencies_during_transfers() -> None:
     load.pass_seconds(10, BASELINE_MS)
     baseline = load.latency.baseline_p99_s
     load.pass_seconds(60, 300.0, is_transferring=True)
-    load.pass_seconds(int(SNAPSHOT_EFFECT_S) - 1, 300.0)
+    load.pass_seconds(int(WORK_EFFECT_S) - 1, 300.0)
     assert load.latency.baseline_p99_s == baseline
     load.pass_seconds(200, 3 * BASELINE_MS)
     later = load.latency.baseline_p99_s
@@ -120,7 +123,7 @@ def test_transfers_start_slowly_if_there_are_commands() -> None:
     factors = load.pass_seconds(10, BASELINE_MS, is_transferring=True)
     assert factors[0] <= FACTOR_MIN + GROWTH
     assert factors == sorted(factors)
-    load.pass_seconds(2 * int(SNAPSHOT_EFFECT_S), 1.0, 0)
+    load.pass_seconds(2 * int(WORK_EFFECT_S), 1.0, 0)
     assert load.pass_seconds(10, 1.0, 0, is_transferring=True) == [1.0] * 10
 
 
@@ -168,15 +171,25 @@ def test_the_rate_recovers_while_no_snapshot_is_transferred() -> None:
     assert load.pacer.rate_factor(load.now) == 1.0
 
 
-class SlowedPacer(SnapshotPacer):
-    """A pacer that stays at the minimum."""
+def test_a_job_that_starts_under_load_never_raises_the_shared_rate() -> None:
+    load = Load()
+    load.pass_seconds(20, BASELINE_MS)
+    jobs = [Job.BACKUP, Job.INDEX_BUILD, Job.SNAPSHOT, Job.BACKUP]
+    assert [load.pacer.observe_work(job, load.now) for job in jobs] == [1, 1 / 2, FACTOR_MIN, FACTOR_MIN]
 
-    def __init__(self) -> None:
-        super().__init__(CommandLatency(0.0), 0.0)
-        self._factor = FACTOR_MIN
 
-    def _step(self, steps: int, now: float) -> None:
-        """Commands stay slow."""
+@pytest.mark.parametrize(
+    ("round_trip_s", "factor", "partitions", "pause_s"),
+    [(0, 1, 1, 0.02), (0, FACTOR_MIN, 1, 0.16), (0.05, 1, 3, 0.01), (0.05, FACTOR_MIN, 1, 0.11), (0.5, 1, 4, 0)],
+)
+def test_a_build_rests_while_it_waits_for_the_network(round_trip_s, factor, partitions, pause_s) -> None:
+    """Each step is 20 ms of work. A commit that is slower than the fastest one counts as load."""
+    schedule = BuildSchedule()
+    for commit_s in (round_trip_s, round_trip_s + 0.01):
+        steps = schedule.partitions
+        schedule.observe_commit(commit_s, round_trips=1)
+        found_s = schedule.end_round(steps=steps, took_s=round_trip_s + 0.02 * steps, factor=factor)
+    assert (schedule.partitions, found_s) == (partitions, pytest.approx(pause_s))
 
 
 @virtual_time
@@ -190,7 +203,7 @@ async def test_transfers_finish_even_if_commands_stay_slow() -> None:
         (500_000, 0.0, 6.4e6 / 500_000),  # a limit below the minimum is not lowered
         (0, 5.0, 100 * CHUNK_WORK_S_MAX / LOOP_SHARE_MAX / FACTOR_MIN),  # the machine was suspended
     ):
-        throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=bytes_per_s_max, pacer=SlowedPacer())
+        throttle = SnapshotThrottle(clock=clock, bytes_per_s_max=bytes_per_s_max, pace=lambda _: FACTOR_MIN)
         started_at = clock.now()
         for _ in range(100):
             await throttle.spend(64_000, worked_s)

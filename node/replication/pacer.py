@@ -1,25 +1,25 @@
-"""Slows snapshot transfers down while they delay commands.
+"""Slows index builds, snapshot transfers and backups down while they delay the commands of clients.
 
 Additive increase, multiplicative decrease, as in TCP's congestion control: the rate is halved if the p99 of commands is
-more than twice the baseline, and grows in steps otherwise. Transfers start slowly if there are commands, because a
-single second at too high a rate determines the p99 of a whole minute. Pure. See docs/operate/scale.md.
+more than twice the baseline, and grows in steps otherwise. Pure. See docs/internals/network.md, "Background work".
 """
 
+from enum import Enum, auto
 from math import inf
 
-from ..replication.command_latency import CommandLatency
+from .command_latency import WORK_EFFECT_S, CommandLatency
 
 ADJUST_INTERVAL_S = 1.0
 """The interval between two adjustments. Lowering it bases each on fewer commands."""
 
 SLOWDOWN_MAX = 2.0
-"""The highest acceptable p99, as a multiple of the baseline. Lowering it makes transfers react to noise."""
+"""The highest acceptable p99, as a multiple of the baseline. Lowering it makes the pacer react to noise."""
 
 GOOD_P99_S = 0.005
 """A p99 below this is always acceptable."""
 
 FACTOR_MIN = 1 / 8
-"""The lowest rate. Transfers must finish, because a replica that waits for a snapshot can't replace a failed one."""
+"""The lowest rate. Every job must finish: a replica that waits for a snapshot can't replace a failed one."""
 
 GROWTH = 1 / 32
 """The increase with each adjustment. Raising it makes the rate exceed the right value for more of the time."""
@@ -30,23 +30,44 @@ IDLE_GROWTH = 1 / 4
 HOLD_S = 5.0
 """How long the rate stays constant after it was halved, if there are too few commands to measure the effect."""
 
+IDLE_AFTER_S = 1.0
+"""A node is idle after this time without a client's command. Raising it slows a build that follows an import."""
 
-class SnapshotPacer:
-    """Determines which part of their maximum rate all snapshot transfers of this node may use."""
+
+class Job(Enum):
+    SNAPSHOT = auto()
+    INDEX_BUILD = auto()
+    BACKUP = auto()
+
+
+INITIAL_FACTORS = {Job.SNAPSHOT: FACTOR_MIN, Job.INDEX_BUILD: 1 / 2, Job.BACKUP: 1.0}
+"""The highest rate at which a job starts under load, because one second at too high a rate determines the p99 of a
+whole minute. The more a job writes, the more work it leaves to the engine, and the later its effect shows."""
+
+
+class Pacer:
+    """Determines which part of their maximum rate all background jobs of this node may use."""
 
     def __init__(self, command_latency: CommandLatency, now: float) -> None:
         self._command_latency = command_latency
         self._factor = 1.0
         self._stepped_at = now
         self._halved_at = -inf
+        self._worked_at = dict.fromkeys(Job, -inf)
 
-    def observe_chunk(self, now: float) -> float:
-        """Note that a chunk was sent or received. Returns the factor for the next one."""
+    def observe_work(self, job: Job, now: float) -> float:
+        """Note that a job has taken a step. Returns the factor for the next one."""
         factor = self.rate_factor(now)
-        if self._command_latency.is_baseline(now) and self._command_latency.p99_s(now) is not None:
-            factor = self._factor = FACTOR_MIN
-        self._command_latency.observe_snapshot_chunk(now)
-        return factor
+        is_starting = now - self._worked_at[job] >= WORK_EFFECT_S
+        if is_starting and self._command_latency.p99_s(now) is not None:
+            self._factor = min(factor, INITIAL_FACTORS[job])
+        self._worked_at[job] = now
+        self._command_latency.observe_background_work(now)
+        return self._factor
+
+    def is_idle(self, now: float) -> bool:
+        """Whether clients have stopped writing to the partitions that this node leads."""
+        return now - self._command_latency.last_command_at >= IDLE_AFTER_S
 
     def rate_factor(self, now: float) -> float:
         """The factor for the maximum rate, from FACTOR_MIN to 1. Adjusts it if it is time."""
@@ -75,7 +96,7 @@ class SnapshotPacer:
             self._command_latency.reset_recent()  # they were measured at the previous rate
 
     def _is_too_slow(self, p99_s: float, now: float) -> bool:
-        """Whether transfers are in progress and delay commands."""
+        """Whether jobs are in progress and delay commands."""
         baseline_s = self._command_latency.baseline_p99_s
         if baseline_s is None or self._command_latency.is_baseline(now):
             return False
