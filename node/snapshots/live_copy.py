@@ -21,7 +21,7 @@ from .table_walk import TableWalk
 KEPT_CHUNKS_MIN = 4
 KEPT_BYTES_MIN = 4 * 1024 * 1024
 """A broken stream loses what is in transit: its window, and a chunk or two at each end. So the last chunks are kept,
-and this much of those before them. gRPC has been seen to lose nine full chunks, or five of 1 MiB."""
+and this much of those before them. See WINDOW_BYTES in peers/grpc_snapshots.py."""
 
 CHANGED_ROW_COST = 2
 """A changed row counts as this many rows of a chunk, because it has no neighbours in the engine."""

@@ -16,6 +16,7 @@ from ringhold.node.peers import grpc_snapshots
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
+from ringhold.node.snapshots.live_copy import KEPT_BYTES_MIN
 from ringhold.node.storage.engine import EngineFailed
 
 HELLO = Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b")
@@ -126,7 +127,7 @@ async def test_a_closed_snapshot_is_closed_at_the_sender() -> None:
 
 
 async def test_a_slow_receiver_slows_the_sender() -> None:
-    """Flow control limits the chunks in transit to about a megabyte."""
+    """Flow control limits the chunks in transit to those that a source keeps for resuming."""
     async with peers("a", "b") as (a, b):
         connect_all(a, b)
         snapshots = FakeSnapshots(100_000, size=64 * 1024)
@@ -142,7 +143,7 @@ async def test_a_slow_receiver_slows_the_sender() -> None:
                 return len(counts) > 10 and len(set(counts[-10:])) == 1
 
             await poll_until(has_stopped)
-            assert snapshots.made <= 32
+            assert snapshots.made * snapshots.size <= KEPT_BYTES_MIN
             assert (await anext(chunks)).view == 4
 
 
