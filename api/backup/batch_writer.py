@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from threading import Lock
 
+from .._internal.batch_sizes import BatchSizes
 from ..client import Client
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse
@@ -12,12 +13,9 @@ from .contents import ArchivedRecord
 from .patience import PASSING_ERRORS, Patience
 from .restore_plans import RestorePlan
 from .selection import BATCH_RECORDS, TOO_LARGE, missing_among
-from .workers import pause_work
+from .workers import SEGMENTS_IN_FLIGHT, pause_work
 
 REJECTIONS_NAMED = 3
-SHRINKING = 4
-GROWTH = 1.1
-"""A part that has failed is divided by SHRINKING, and each success lets the next part grow by GROWTH."""
 
 
 @dataclass(slots=True)
@@ -43,42 +41,36 @@ class Tally:
         return self.records - sum(count for lifetime, count in self.by_lifetime_ms.items() if lifetime <= duration_ms)
 
 
-class PartSizes:
+class PartWriter:
     """Divides batches into parts that the cluster can take now. Threads share it."""
 
     def __init__(self, patience: Patience) -> None:
         self._patience = patience
-        self._lock = Lock()
-        self._part_records = float(BATCH_RECORDS)
+        self._sizes = BatchSizes(records_max=BATCH_RECORDS, slots_max=SEGMENTS_IN_FLIGHT)
 
     def write(self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]) -> None:
         """A part that has failed is written again, in smaller ones. Raises RingholdError."""
         while batch:
-            pause_work(0)  # so that Ctrl-C does not wait for hundreds of small parts
             batch = batch[self._patience.call(self._write_first, batch, write_part) :]
 
     def _write_first(
         self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]
     ) -> int:
         """Write the first records of a batch, and return their number."""
-        part = batch[: int(self._part_records)]
-        try:
-            write_part(part)
-        except InvalidRequest as error:
-            if len(part) == 1 or error.reason not in TOO_LARGE:
+        with self._sizes.slot() as size:
+            pause_work(0)  # so that Ctrl-C does not wait for hundreds of small parts
+            part = batch[:size]
+            try:
+                write_part(part)
+            except InvalidRequest as error:
+                if len(part) == 1 or error.reason not in TOO_LARGE:
+                    raise
+                self._sizes.shrink(len(part))
+                return 0
+            except PASSING_ERRORS:
+                self._sizes.shrink(len(part))
                 raise
-            self._shrink(len(part))
-            return 0
-        except PASSING_ERRORS:
-            self._shrink(len(part))  # a part that takes longer than the timeout would never succeed
-            raise
-        with self._lock:
-            self._part_records = min(self._part_records * GROWTH, BATCH_RECORDS)
         return len(part)
-
-    def _shrink(self, failed_records: int) -> None:
-        with self._lock:
-            self._part_records = max(1, min(self._part_records, failed_records / SHRINKING))
 
 
 class BatchWriter:
@@ -88,7 +80,7 @@ class BatchWriter:
         self.tally = Tally()
         self._client = client
         self._plan = plan
-        self._parts = PartSizes(patience)
+        self._parts = PartWriter(patience)
         self._lock = Lock()
 
     def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:

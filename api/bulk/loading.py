@@ -5,7 +5,6 @@ than on their size. A *window* is a run of consecutive rows. At its end all coll
 window is complete soon, and an import can be resumed after the last complete one.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -14,12 +13,14 @@ from itertools import chain, zip_longest
 from typing import Self
 
 from ...ring.hashing import partition_of
+from .._internal.batch_sizes import BatchSizes
 from .._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ..client import Client, Set
+from ..client import Client
 from ..client import OperationResult as Result
-from ..errors import DuplicateValue, InDoubt, InvalidRequest, RingholdError
+from ..errors import DuplicateValue, InDoubt, RingholdError
 from ..limits import MIB
 from .rows import BadRow, NewRecord
+from .storing import REJECTIONS, BatchStore
 
 BATCH_RECORDS_MAX = 10 * MUTATIONS_PER_COMMAND_MAX
 BATCH_BYTES_MAX = 1 * MIB
@@ -32,10 +33,6 @@ Higher: more memory, and more rows are repeated after a crash. Lower: smaller co
 
 BATCHES_IN_FLIGHT_MAX = 8
 """Concurrent batches. Higher: more memory, and higher latency for other clients. Lower: nodes are idle at times."""
-
-BATCH_S_MAX = 0.5
-"""After each slower answer one batch less is in flight, after each faster one a batch more. Nodes and the client repeat
-what takes a second or more, so a slow cluster would otherwise get the same work several times."""
 
 RANGES_SHOWN_MAX = 20
 
@@ -57,14 +54,13 @@ class ImportWindow:
 
 @dataclass(slots=True, eq=False)
 class ImportBatch:
-    """Records of one window for one `batch` call. Records with the same key are applied in order."""
+    """Records of one window that one thread stores. Records with the same key are applied in order."""
 
     window: ImportWindow
     records: list[NewRecord] = field(default_factory=list)
     size: int = 0
     keys: frozenset[bytes] = frozenset()
     """Set when the batch is sent."""
-    is_slow: bool = False
 
     def has_room_for(self, records: int, size: int) -> bool:
         return len(self.records) + records <= BATCH_RECORDS_MAX and self.size + size <= BATCH_BYTES_MAX
@@ -88,21 +84,19 @@ class Loader:
         on_rejected: Callable[[BadRow], None],
         on_complete: Callable[[int, int], None],
         is_aborted: Callable[[], bool] = lambda: False,
-        now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._client = client
         self._leaders = leaders
         self._on_rejected = on_rejected
         self._on_complete = on_complete
         self._is_aborted = is_aborted
-        self._now = now
-        self._slots = BATCHES_IN_FLIGHT_MAX
+        self._sizes = BatchSizes(records_max=BATCH_RECORDS_MAX, slots_max=BATCHES_IN_FLIGHT_MAX)
+        self._batches = BatchStore(client=client, partitions=len(leaders), sizes=self._sizes, is_aborted=is_aborted)
         self._threads = ThreadPoolExecutor(BATCHES_IN_FLIGHT_MAX, "import")
         self._window = ImportWindow(WINDOW_RECORDS_MIN)
         self._ended_windows: deque[ImportWindow] = deque()
         self._stored_in_complete_windows = 0
         self._open: dict[int, ImportBatch] = {}
-        self._in_flight: dict[Future[Sequence[Result]], ImportBatch] = {}
+        self._in_flight: dict[Future[list[Result]], ImportBatch] = {}
         self.stored = 0
         self.error: RingholdError | None = None
         self.not_stored: list[int] = []
@@ -151,19 +145,12 @@ class Loader:
 
     def _send(self, batch: ImportBatch) -> None:
         batch.keys = frozenset([record.key for record in batch.records])
-        while (len(self._in_flight) >= self._slots or self._shares_key(batch)) and not self._is_aborted():
+        while (len(self._in_flight) >= self._sizes.slots or self._shares_key(batch)) and not self._is_aborted():
             self._collect_results()
         if self.error is None and not self._is_aborted():
-            self._in_flight[self._threads.submit(self._store, batch)] = batch
+            self._in_flight[self._threads.submit(self._batches.store, batch.records)] = batch
         else:
             self.not_stored += [record.line for record in batch.records]
-
-    def _store(self, batch: ImportBatch) -> Sequence[Result]:
-        """Runs in a thread."""
-        began = self._now()
-        results = store_batch(self._client, batch.records)
-        batch.is_slow = self._now() - began > BATCH_S_MAX
-        return results
 
     def wait_for_answers(self) -> None:
         """Wait for the answers to all batches that were sent."""
@@ -178,7 +165,6 @@ class Loader:
         """Process completed batches. If there are none, wait briefly for one."""
         for future in wait(self._in_flight, timeout_s, return_when=FIRST_COMPLETED).done:
             batch = self._in_flight.pop(future)
-            self._slots = max(1, self._slots - 1) if batch.is_slow else min(BATCHES_IN_FLIGHT_MAX, self._slots + 1)
             results = zip(batch.records, future.result(), strict=True)
             failures = [(record, result) for record, result in results if isinstance(result, RingholdError)]
             batch.window.stored += len(batch.records) - len(failures)
@@ -191,42 +177,13 @@ class Loader:
             self._on_complete(windows.popleft().last_line, self._stored_in_complete_windows)
 
     def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
-        if isinstance(error, InvalidRequest | DuplicateValue):
+        if isinstance(error, REJECTIONS):
             is_duplicate = isinstance(error, DuplicateValue)
             window.rejected += 1
             self._on_rejected(BadRow(record.line, error.message, key=record.key, is_duplicate=is_duplicate))
         else:
             self.error = self.error or error
             (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(record.line)
-
-
-def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result]:
-    """The result of each record. If the whole batch is rejected, it is split until the invalid record is found."""
-    if len(records) == 1:
-        return [store_one(client, records[0])]
-    try:
-        results = client.batch(
-            [Set(it.key, it.value, it.indexes, ttl=it.ttl_s, if_absent=it.if_absent) for it in records]
-        )
-    except InvalidRequest:
-        middle = len(records) // 2
-        return [*store_batch(client, records[:middle]), *store_batch(client, records[middle:])]
-    except RingholdError as error:
-        return [error] * len(records)
-    if any(isinstance(result, InvalidRequest) for result in results):
-        last_lines = {record.key: record.line for record in records}
-        for place, record in enumerate(records):
-            # Only the last row of a key may be repeated: an earlier one would overwrite it.
-            if isinstance(results[place], InvalidRequest) and last_lines[record.key] == record.line:
-                results[place] = store_one(client, record)
-    return results
-
-
-def store_one(client: Client, record: NewRecord) -> Result:
-    try:
-        return client.set(record.key, record.value, record.indexes, ttl=record.ttl_s, if_absent=record.if_absent)
-    except RingholdError as error:
-        return error
 
 
 def line_ranges(lines: Iterable[int]) -> str:

@@ -10,7 +10,7 @@ from ....ring.hashing import partition_of
 from ...client import Client
 from ...errors import format_key
 from ...proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse, ReadInstantResponse, RestoreFailure
-from ..batch_writer import PartSizes
+from ..batch_writer import PartWriter
 from ..chains import KEY_OF, BackupChain, differences
 from ..contents import ArchivedRecord
 from ..errors import BackupError
@@ -38,7 +38,7 @@ class RecordCopier:
     ) -> None:
         self._calls = client.admin.backups
         self._selection = selection
-        self._parts = PartSizes(patience)
+        self._parts = PartWriter(patience)
         self._bytes_per_s_max = bytes_per_s_max
         self._tick = tick
         self._indexes = indexes

@@ -1,6 +1,5 @@
 """`ringhold import` against a fake cluster: what is stored, and what is reported."""
 
-import itertools
 import json
 import re
 import signal
@@ -176,6 +175,9 @@ class FailingClient:
     def batch(self, operations: list[Any]) -> list[object]:
         return [self._errors.get(operation.key, 1) for operation in operations]
 
+    def resolve(self, _: RingholdError) -> None:
+        raise error_for("NO_QUORUM", "one of three is alive")
+
 
 def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -> None:
     """If an import ends early, each line was stored, was not stored, has an unknown outcome, or was never read."""
@@ -200,18 +202,29 @@ def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -
     assert complete == []
 
 
-@pytest.mark.parametrize(("batch_s", "slots"), [(0, 8), (1, 1)])
-def test_a_slow_cluster_gets_one_batch_at_a_time(monkeypatch: pytest.MonkeyPatch, batch_s: int, slots: int) -> None:
-    """A fast one keeps all slots."""
-    monkeypatch.setattr(loading, "BATCH_RECORDS_MAX", 2)
-    client: Any = FailingClient({})
-    clock = itertools.count(step=batch_s)
-    with Loader(
-        client=client, leaders=[None], on_rejected=print, on_complete=lambda *_: None, now=lambda: next(clock)
-    ) as loader:
-        for line in range(100):
-            loader.add(NewRecord(line, b"%d" % line, b"", {}))
-        assert loader._slots == slots
+@pytest.mark.usefixtures("one_leader", "_virtual_deadlines")
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_batch_that_times_out_is_resolved_and_stored_once(
+    ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, is_applied: bool
+) -> None:
+    """The cluster answers only small batches. Those rows of a large one that it has not applied are sent again."""
+    apply = cluster.store.batch
+    answered = []
+
+    def batch(request: Any) -> Any:
+        keys = [each.set.key for each in request.operations if each.HasField("set")]
+        if len(keys) <= 4:
+            answered.extend(keys)
+            return apply(request)
+        if is_applied:
+            apply(request)
+        raise error_for("IN_DOUBT", "no answer came")
+
+    monkeypatch.setattr(cluster.store, "batch", batch)
+    ended = ringhold("import", "-", "--key", "id", "--timeout", "1.5", stdin=rows(12).encode())
+    assert ended == CommandResult(0, b"imported 12 records, 0 bad lines\n", "")
+    assert len(cluster.store.rows) == 12
+    assert sorted(answered) == ([] if is_applied else sorted(cluster.store.rows))
 
 
 def test_a_long_list_of_lines_is_cut() -> None:
@@ -227,7 +240,7 @@ def test_a_failed_import_has_the_exit_code_of_its_error(
     ringhold: RunCommand, cluster: FakeCluster, error: RingholdError | None, code: int
 ) -> None:
     """The exit code tells whether nothing was applied or the outcome is unknown."""
-    cluster.faults = [Fault("Batch", times=10_000, error=error)]
+    cluster.faults = [Fault(call, times=10_000, error=error) for call in ("Batch", "Set", "Resolve")]
     options = ("--format", "jsonl", "--key", "id", "--timeout", "1.5")
     ended = ringhold("import", "-", *options, stdin=rows(3).encode())
     assert (ended.code, ended.out) == (code, b"")
