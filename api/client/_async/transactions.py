@@ -191,8 +191,8 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
     ) -> None:
         """Stores `value` on commit. Like `AsyncClient.set`, it replaces the explicit index entries and the TTL.
 
-        In a collection, a record that the function has read keeps any stored fields that the model does not define. To
-        drop them, `delete` the key first.
+        In a collection or a JSON view, a record that the function has read keeps its unknown and unchanged fields as
+        stored. To replace them, `delete` the key first.
         """
         refuse_options("set", unsupported)
         whole_key = self._space.key(key)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
+from ..._internal.documents.json_values import encode_json
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
 from ..._internal.program_warnings import warn_program
@@ -173,8 +174,19 @@ class View(Generic[Decoded]):
         return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
 
     def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
-        """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
-        return self._encode(value)
+        """Returns what an update or a transaction writes. JSON keeps the parts of `stored` that have not changed."""
+        encoded = self._encode(value)
+        if stored is None or self.codec.encode is not encode_json:
+            return encoded
+        from .._models.model_records import LoadedRecord  # an application without updates starts faster
+
+        try:
+            if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
+                return encoded
+            record = LoadedRecord(stored, self.codec.decode, encode_json)
+        except (ValueError, LookupError, TypeError, AttributeError):  # a value that does not decode is replaced
+            return encoded
+        return record.updated(value)
 
     def _encode(self, value: Decoded) -> bytes:
         if type(value) is Record:
@@ -384,7 +396,7 @@ class View(Generic[Decoded]):
         def changed(stored: bytes | NoDefault | None) -> bytes:
             nonlocal new
             new = function(self._decode(whole_key, stored) if isinstance(stored, bytes) else deepcopy(default))
-            return self.codec.encode(check_updated(new))
+            return self._encoded(whole_key, check_updated(new), stored if isinstance(stored, bytes) else None)
 
         entries = (lambda _: indexes(new)) if callable(indexes) else indexes
         missing = default if default is NoDefault.NO_DEFAULT else None

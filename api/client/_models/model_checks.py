@@ -33,7 +33,7 @@ from .models import ModelMismatch
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
-    "Call migrate() of the collection, which stores it"
+    "Call migrate() of the collection, which stores it, but rounds a number only if its function does"
 )
 INDEXED_OTHERWISE = (
     "the index does not read the record as the model does, as with a default, a former name or a number stored as "

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Self, TypeAlias
 
 import msgspec
@@ -13,7 +14,8 @@ from ...limits import KIB
 from ..operations import Compare, Delete, Set
 from ..results import Record
 from .model_checks import RecordProblem, misplacement
-from .model_loading import load_model
+from .model_loading import load_model, with_computed
+from .model_records import LoadedRecord
 from .model_shards import CollectionKeys, ShardedKeys
 from .model_writes import ModelWriter, never_meant
 from .models import ModelMismatch, encoded_by_hook, mismatch, parsed, unfit
@@ -130,7 +132,12 @@ class Migration:
             if not isinstance(result, dict | None):
                 raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
             text = self._text(document if result is None else result, record.key)
-        return self._writer.encode_over(text, load_model(self._model, text, record.key))
+        loaded = LoadedRecord(text, partial(load_model, self._model, key=record.key))
+        self._writer.checked(loaded.value, loaded.rewritten)
+        # The check comes first, because pydantic reads more digits of a Decimal once it is stored as a string.
+        migrated = with_computed(self._model, loaded.migrated())
+        load_model(self._model, migrated, record.key)  # the further digits may violate a constraint
+        return migrated
 
     def _document(self, record: Record) -> dict[str, Any]:
         try:

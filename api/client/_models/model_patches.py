@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
+from functools import partial
 from types import NoneType
 from typing import Any, TypeAlias
 
@@ -22,6 +23,7 @@ from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
 from .model_computed import stored_computed
 from .model_edits import ModelEdit, amount_for_cluster, default_of, without_none
+from .model_loading import load_model
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
 from .model_records import LoadedRecord, set_field
 from .model_writes import ModelWriter, has_json_form
@@ -288,14 +290,15 @@ class ModelPatch:
 
     def _loaded(self, key: bytes, stored: bytes) -> LoadedRecord:
         """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
+        load = partial(load_model, self._model, key=key)
         try:
-            return LoadedRecord(model=self._model, stored=stored, key=key)
+            return LoadedRecord(stored, load)
         except ModelMismatch:
             with suppress(TypeError, ValueError, RecursionError):  # the error about the record is the one to raise
                 document = parsed(stored)
                 for path, value in self._changes.items():
                     set_field(document, self._steps[path], parsed(unchecked_json(value)))
-                return LoadedRecord(model=self._model, stored=msgspec.json.encode(document), key=key)
+                return LoadedRecord(msgspec.json.encode(document), load)
             raise
 
     def _located(self, value: Any, path: str) -> tuple[Path, Any]:

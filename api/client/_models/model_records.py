@@ -1,18 +1,18 @@
-"""Writes an object over the record that it was loaded from, and keeps the fields that its model does not know.
+"""Writes an object over the record that it was loaded from, and keeps the fields and digits that its model lacks.
 
 Three documents are compared: the stored one, what the model writes for the object that it has loaded, and what it
 writes for the new one. What only the first has is unknown to the model. See docs/guide/models.md.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
-from .model_loading import load_model
-from .model_objects import fields_of, members
-from .models import ModelField, ModelMismatch, is_model, is_root_model, model_fields, parsed, unchecked_json
+from ..._internal.documents.precision import in_type_of, is_read_as, restored
+from .model_objects import fields_of, is_same, members
+from .models import ModelField, is_model, is_root_model, model_fields, parsed, unchecked_json
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,13 +49,16 @@ class Written:
 
 
 class LoadedRecord:
-    """The `stored` text of a record with the object that it loads as. Raises ModelMismatch."""
+    """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise."""
 
-    def __init__(self, *, model: type, stored: bytes, key: bytes | None) -> None:
-        self.value = load_model(model, stored, key)
-        self._model = model
+    def __init__(
+        self, stored: bytes, load: Callable[[bytes], Any], dump: Callable[[Any], bytes] = unchecked_json
+    ) -> None:
+        self.value = load(stored)
+        self._load = load
+        self._dump = dump
         self._stored = parsed(stored)
-        self._before = parsed(unchecked_json(self.value))
+        self._before = parsed(dump(self.value))
 
     def forget(self, steps: Sequence[ModelField]) -> None:
         """The field at the end of the steps will be replaced as a whole, with any unknown fields in it."""
@@ -66,18 +69,28 @@ class LoadedRecord:
         set_field(self._stored, steps, parsed(text))
 
     def rewritten(self, value: Any) -> bytes:
-        """The JSON of `value` as the model writes it, with the unknown fields of the record."""
+        """The JSON of `value` as the model writes it, with the unknown fields and the digits of the record."""
         return self._text(value, Overlay())
+
+    def migrated(self) -> bytes:
+        """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
+        return self._text(self.value, Overlay(in_type_of))
 
     def updated(self, value: Any) -> bytes:
         """Like `rewritten`, but a field that has not changed stays as it is stored.
 
         The model may read it with a loss, as a float does with digits, or an enum with a member of a newer version.
         """
-        return self._text(value, SparingOverlay())
+        spared = self._text(value, SparingOverlay())
+        if self._stored == self._before or spared == (rewritten := self.rewritten(value)):
+            return spared
+        # A validator that upgrades old records may misread a mix of old and new fields.
+        meant = self._as_read(rewritten)
+        is_misread = meant is not None and self._as_read(spared) != meant and self._as_read(meant) == meant
+        return rewritten if is_misread else spared
 
     def _text(self, value: Any, overlay: "Overlay") -> bytes:
-        own = unchecked_json(value)
+        own = self._dump(value)
         document = overlay.merged(self._stored, Written(self._before, self.value), Written(parsed(own), value))
         if overlay.unknown and (expected := self._as_read(own)) is not None:
             self._drop_what_is_read(document, overlay.unknown, expected)
@@ -96,15 +109,16 @@ class LoadedRecord:
 
     def _as_read(self, text: bytes) -> bytes | None:
         try:
-            return unchecked_json(load_model(self._model, text))
-        except ModelMismatch:
+            return self._dump(self._load(text))
+        except ValueError:
             return None
 
 
 class Overlay:
     """Merges documents. `unknown` has the fields that it has taken over, each with the object that it is in."""
 
-    def __init__(self) -> None:
+    def __init__(self, restore: Callable[[Any, Any], Any] = lambda stored, written: stored) -> None:
+        self._restore = restore
         self.unknown: list[tuple[dict[str, Any], str]] = []
 
     def merged(self, stored: Any, old: Written, new: Written) -> Any:
@@ -118,7 +132,10 @@ class Overlay:
         return self._scalar(stored, old, new)
 
     def _scalar(self, stored: Any, old: Written, new: Written) -> Any:
-        return new.document
+        if type(stored) is type(old.document) is type(new.document) is list:
+            return restored(stored, old.document, new.document, self._restore)
+        is_kept = old.document == new.document and is_read_as(stored, old.document)
+        return self._restore(stored, new.document) if is_kept else new.document
 
     def _object(self, stored: dict[str, Any], old: Written, new: Written) -> dict[str, Any]:
         before, fields = old.parts(), new.fields()
@@ -152,7 +169,8 @@ class SparingOverlay(Overlay):
     """Leaves a value as it is stored if the program has not changed it."""
 
     def _scalar(self, stored: Any, old: Written, new: Written) -> Any:
-        return stored if old.document == new.document else new.document
+        is_unchanged = old.document == new.document and is_same(old.value, new.value)
+        return stored if is_unchanged else super()._scalar(stored, old, new)
 
 
 def is_of_another_model(old: object, new: object) -> bool:
@@ -180,7 +198,7 @@ def agreement(stored: Any, loaded: Any) -> tuple[bool, int]:
     elif isinstance(stored, list) and isinstance(loaded, list):
         pairs = list(zip(stored, loaded, strict=False))
     else:
-        return stored == loaded, 0
+        return is_read_as(stored, loaded), 0
     equal = [agreement(*pair)[0] for pair in pairs]
     return all(equal), sum(equal)
 

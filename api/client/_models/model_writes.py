@@ -5,6 +5,7 @@ Nothing here knows which features of a library lose data. The text is loaded and
 
 import math
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 
 import msgspec
@@ -48,12 +49,12 @@ class ModelWriter:
         return self.checked(value, unchecked_json)
 
     def encode_over(self, stored: bytes, value: Any) -> bytes:
-        """Like `encode`, with the unknown fields of a record. One that does not fit the model is replaced whole."""
+        """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced."""
         try:
-            record = LoadedRecord(model=self.model, stored=stored, key=None)
+            record = LoadedRecord(stored, partial(load_model, self.model))
         except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
-        return self.checked(value, record.rewritten)
+        return self.checked(value, record.updated)
 
     def checked(self, value: Any, write: Callable[[Any], bytes], validated: Collection[Path] = ()) -> bytes:
         """What `write` makes of an object, if that loads as the object.

@@ -1,0 +1,88 @@
+"""Recognizes stored numbers and times after a decoder has rounded them, so that a rewrite can keep their digits.
+
+A float holds about 16 digits, and Python's times hold microseconds. All values here are parsed JSON with Raw numbers.
+"""
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+from msgspec import Raw
+from msgspec.json import encode
+
+_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
+_NANOSECONDS = re.compile(r"(?<=\.[0-9]{6})[0-9]+")
+
+
+def is_read_as(stored: Any, loaded: Any) -> bool:
+    """Whether two scalars are equal apart from rounding and the notation of numbers.
+
+    >>> is_read_as(Raw(b"0.10000000000000000001"), Raw(b"0.1")), is_read_as(Raw(b"0.11"), Raw(b"0.1"))
+    (True, False)
+    """
+    return stored == loaded or any(each == _value(loaded) for each in _readings(stored))
+
+
+def restored(stored: list[Any], before: list[Any], after: list[Any], restore: Callable[[Any, Any], Any]) -> list[Any]:
+    """Returns `after`, with `restore(stored scalar, scalar)` for each scalar that it has taken over from `before`.
+
+    `before` is `stored` after decoding and encoding. Either step may reorder it, so scalars are matched by value.
+    """
+    unchanged = set(map(encode, before))
+    by_value = {_value(each): encode(each) for each in before}
+    sources: defaultdict[bytes, deque[Any]] = defaultdict(deque)
+    for each in stored:
+        if (text := encode(each)) in unchanged:
+            sources[text].append(each)
+        elif matches := [by_value[reading] for reading in _readings(each) if reading in by_value]:
+            sources[matches[0]].append(each)
+    return [restore(queue.popleft(), each) if (queue := sources[encode(each)]) else each for each in after]
+
+
+def in_type_of(stored: Any, written: Any) -> Any:
+    """Returns the stored digits in the JSON type of `written`, which is what `stored` was read as.
+
+    >>> in_type_of(Raw(b"19.90"), "19.9"), bytes(in_type_of("5.0", Raw(b"5")))
+    ('19.90', b'5')
+    """
+    digits = _text(stored)
+    if not _NUMBER.fullmatch(digits):
+        return stored
+    if isinstance(stored, str) and isinstance(written, str):
+        return written  # no float was involved, so the model has changed it on purpose
+    if _value(stored) == _value(written) and _text(written) != repr(float(digits)):
+        return written  # nothing is lost, and the notation is the model's choice, such as an int's
+    return digits if isinstance(written, str) else Raw(digits.encode())
+
+
+def _readings(stored: Any) -> list[Hashable]:
+    """Returns the values that a decoder may make of a scalar, the most exact one first."""
+    text = _text(stored)
+    if _NUMBER.fullmatch(text):
+        return [Decimal(text), Decimal(repr(float(text)))]
+    if _NANOSECONDS.search(text):
+        truncated, rounded = _value(_NANOSECONDS.sub("", text)), _value(text)
+        return [each for each in (truncated, rounded) if each is not None]
+    return []
+
+
+def _value(scalar: Any) -> Hashable:
+    """Returns the number or time that a scalar spells, or None."""
+    text = _text(scalar)
+    if _NUMBER.fullmatch(text):
+        return Decimal(text)
+    for kind in datetime, time, timedelta:
+        with suppress(ValueError):
+            return msgspec.convert(text, kind)
+    return None
+
+
+def _text(scalar: Any) -> str:
+    if isinstance(scalar, Raw):
+        return bytes(scalar).decode()
+    return scalar if isinstance(scalar, str) else ""
