@@ -14,6 +14,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from ..errors import InvalidRequest, Reason
 from ..limits import TTL_MS_MAX
+from .numpy_scalars import python_scalar
 from .wire.addresses import InvalidAddress, parse_address
 
 Text: TypeAlias = bytes | str
@@ -75,6 +76,7 @@ def value_bytes(value: Text, name: str = "value") -> bytes:
 
 def check_seconds(name: str, value: Duration) -> float:
     """Returns a duration in seconds. It may be negative: then the caller's own deadline has already passed."""
+    value = value if type(value) is float else python_scalar(value)
     if isinstance(value, timedelta):
         return value.total_seconds()
     if not isinstance(value, int | float) or isinstance(value, bool):
@@ -123,12 +125,14 @@ def check_keys(keys: Iterable[Given]) -> Iterable[Given]:
 
 
 def check_int(name: str, value: int) -> int:
+    value = value if type(value) is int else python_scalar(value)
     if not isinstance(value, int) or isinstance(value, bool):
         raise wrong_type(name, "an int", value)
     return value
 
 
 def check_bool(name: str, value: bool) -> bool:
+    value = value if type(value) is bool else python_scalar(value)
     if not isinstance(value, bool):
         raise wrong_type(name, "True or False", value)
     return value
@@ -160,7 +164,7 @@ def check_anchor(anchor: int | None) -> int:
         return 0
     if not 0 <= check_int("anchor", anchor) <= ANCHOR_MAX:
         raise InvalidRequest(Reason.ANCHOR_INVALID, f"anchor must be from 0 to {ANCHOR_MAX}, not {anchor}")
-    return anchor
+    return int(anchor)
 
 
 def parse_endpoints(endpoints: object) -> tuple[str, ...]:

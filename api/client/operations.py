@@ -38,6 +38,7 @@ from .._internal.indexes.index_values import (
     IndexValue,
     encode_index_value,
 )
+from .._internal.numpy_scalars import python_scalar
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
 from ..proto.ringhold.v1 import kv_pb2
@@ -376,7 +377,7 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
     """Raises InvalidRequest, as the node would."""
     from .._internal.documents.relations import check_relation  # a program without relations starts faster
 
-    path, operand = "", compare.operand
+    path, operand = "", python_scalar(compare.operand)
     if isinstance(compare, CompareField) and not (
         path := to_bytes("field", check_str("field", compare.field)).decode()
     ):
@@ -482,8 +483,8 @@ def fill_set(
 
 def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterable[IndexValue]:
     """Returns the values of an index, given one value or several."""
-    if isinstance(values, INDEX_VALUE):
-        return (values,)
+    if isinstance(single := python_scalar(values), INDEX_VALUE):
+        return (single,)
     if isinstance(values, Mapping | bytearray | memoryview) or not isinstance(values, Iterable):
         raise wrong_type(f"indexes[{name!r}]", f"{INDEX_VALUE_TYPES}, or a list of them", values)
     return values

@@ -12,6 +12,7 @@ from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
+from ..numpy_scalars import python_scalars
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
 from .json_values import digits_of, encode_json, to_json_types
 from .lists import has_converting, joined
@@ -52,7 +53,7 @@ def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, A
             # A text is iterable, and a list may be meant as one element, so nothing is guessed.
             if kind in LIST_KINDS and not isinstance(operands[path], list | tuple | AbstractSet):
                 raise wrong_type(f"{name}[{path!r}]", "a list of values, also for one value", operands[path])
-            yield kind, path, operands[path]
+            yield kind, path, python_scalars(operands[path])
 
 
 def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:

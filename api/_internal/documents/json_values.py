@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from ..arguments import to_bytes, wrong_type
+from ..numpy_scalars import encodable_scalar, python_scalar, python_scalars
 
 
 def to_json_types(value: object) -> Any:
@@ -20,7 +21,11 @@ def to_json_types(value: object) -> Any:
 
 def encode_json(value: object, form: Callable[[object], Any] = to_json_types) -> bytes:
     """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
+    encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
+    try:
+        text = encoder.encode(value)
+    except TypeError:  # `form` is not called for the keys of a dict
+        text = encoder.encode(python_scalars(value))
     return to_bytes("value", text)
 
 
@@ -29,12 +34,13 @@ def dumped_model(value: Any) -> Any:
     if isinstance(value, date | time):  # a subclass, as pandas and pendulum have them
         return value.isoformat()
     if isinstance(value, type) or not hasattr(value, "model_dump"):
-        raise TypeError(f"an object of type {type(value).__name__} can't be encoded: convert it, or use a Codec")
+        return encodable_scalar(value)
     return value.model_dump(mode="json", by_alias=True)
 
 
 def digits_of(name: str, number: object) -> str:
     """A float stands for its shortest digits, as in JSON."""
+    number = python_scalar(number)
     if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
         raise wrong_type(name, "an int, a float or a Decimal", number)
     return str(Decimal(float.__repr__(number) if isinstance(number, float) else number))

@@ -23,6 +23,7 @@ from ..documents.json_values import to_json_types
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
+from ..numpy_scalars import python_scalar
 from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
@@ -158,6 +159,7 @@ def filter_text(given: Mapping[str, Any] | str) -> str:
 
 
 def _extended_json(value: object) -> Any:
+    value = python_scalar(value)
     if isinstance(value, date):
         return {"$date": value.isoformat()}
     if isinstance(value, Decimal):

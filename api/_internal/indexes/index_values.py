@@ -24,6 +24,7 @@ from uuid import UUID
 
 from ...errors import InvalidRequest, Reason
 from ..arguments import Text, to_bytes, wrong_type
+from ..numpy_scalars import python_scalar
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""
@@ -102,6 +103,8 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
             return bytes((IndexValueType.UUID,)) + value.bytes
         case tuple() if value and value[0] is not None and not any(isinstance(field, tuple) for field in value):
             return join_fields([None if field is None else encode_index_value(field, name) for field in value])
+        case _ if (plain := python_scalar(value)) is not value:
+            return encode_index_value(plain, name)
         case _:
             raise wrong_type(name, INDEX_VALUE_TYPES, value)
 
@@ -129,7 +132,8 @@ def large_floats(values: Iterable[object]) -> list[float]:
     >>> large_floats([0.1, 1e22, 1e23, 10**23])
     [1e+23]
     """
-    return [each for each in values if isinstance(each, float) and each.is_integer() and printed(each) != int(each)]
+    plain = map(python_scalar, values)
+    return [each for each in plain if isinstance(each, float) and each.is_integer() and printed(each) != int(each)]
 
 
 def printed(value: float) -> Decimal:

@@ -256,7 +256,7 @@ class AsyncRateLimiter:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
         self.key = to_bytes("name", name)
         self._client = client
-        self._limit = limit
+        self._limit = int(limit)
         self._window_s = to_ttl_ms(check_seconds("per", per)) / 1000
 
     async def acquire(self, wait: Duration | None = None) -> bool:

@@ -241,8 +241,8 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         with self._reads.lock_of(whole_key):
             if (record := self._reads.record(whole_key)) is None:
                 self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
-                return by
-            number = incremented_number(whole_key, record.value, by)
+                return int(by)
+            number = incremented_number(whole_key, record.value, int(by))
             self._reads.write(whole_key, Set(whole_key, b"%d" % number, record.indexes, keep_ttl=True))
         return number
 

@@ -142,11 +142,11 @@ class ClientConfig:
             if value is None and each.default is None:
                 continue
             if each.type in (bool, bool | None):
-                check_bool(each.name, value)
+                value = check_bool(each.name, value)
             elif each.type is int:
-                check_int(each.name, value)
+                value = check_int(each.name, value)
             else:
                 value = check_seconds(each.name, value)
-                object.__setattr__(self, each.name, value)
+            object.__setattr__(self, each.name, value)
             if value < 0:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{each.name} is {value}, it must not be negative")

@@ -183,7 +183,7 @@ def create_request(
     filter: Filter | None = None,
 ) -> indexes_pb2.CreateIndexRequest:
     """Raises InvalidRequest and TypeError."""
-    check_bool("unique", unique)
+    unique = check_bool("unique", unique)
     if rules is not None and type(rules) is not int:
         raise wrong_type("rules", "an int", rules)
     texts = field_texts(fields)
@@ -237,7 +237,7 @@ def rebuild_request(
         request.fields.extend(texts)
         request.rules_max = SIGNED_RULES
     if unique is not None:
-        check_bool("unique", unique)
+        unique = check_bool("unique", unique)
         request.unique = unique
     if filter is not None:
         request.filter = canonical_filter(filter) or "{}"

@@ -75,10 +75,10 @@ class Pages:
             setattr(query, name, check_bool(name, is_set))
         query.consistency = consistency_of(consistency)
         self._query = query
-        self._left = limit
+        self._left = None if limit is None else int(limit)
         self.is_unread_page = bool(limit)
         """Whether it has a limit, and has sent no request. Without a limit, an early token is a checkpoint."""
-        self._page_size = page_size
+        self._page_size = int(page_size)
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
         """A test of the client. An item that fails it does not count for the limit."""

@@ -64,7 +64,7 @@ class QueryPages(Pages):
             raise InvalidRequest(Reason.QUERY_INVALID, message)
         self.request = query
         self._options = {**options, "offset": offset}
-        self._skip = offset
+        self._skip = int(offset)
         """What is left of the offset, unless a node's token has that."""
         self._whole_skip = offset
         super().__init__(query=query, **options)

@@ -6,6 +6,7 @@ There is none for pickle: reading a pickle runs code, so every writer of a key c
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from types import ModuleType
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
@@ -13,6 +14,7 @@ import msgspec
 
 from ..._internal.arguments import check_str, to_bytes, value_bytes
 from ..._internal.documents.json_values import encode_json
+from ..._internal.numpy_scalars import encodable_scalar
 from ...errors import BatchFailed, InvalidRequest, Reason, RingholdError
 from ..results import Key, Record
 
@@ -54,7 +56,7 @@ CODECS: Mapping[str, Codec[Any]] = {
     "bytes": Codec(value_bytes, bytes),
     "text": Codec(lambda value: to_bytes("value", check_str("value", value)), bytes.decode),
     "json": Codec(encode_json, json.loads),
-    "msgpack": Codec(msgspec.msgpack.encode, msgspec.msgpack.decode),
+    "msgpack": Codec(partial(msgspec.msgpack.encode, enc_hook=encodable_scalar), msgspec.msgpack.decode),
 }
 
 

@@ -42,6 +42,7 @@ from ..._internal.filters.parsing import (
 )
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.value_types import type_name
+from ..._internal.numpy_scalars import python_scalars
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
@@ -88,7 +89,7 @@ def decoded_filter(given: Filter) -> Mapping[str, Any]:
     if not isinstance(given, Mapping):
         raise wrong_type("filter", "a dict or its JSON text", given)
     with limited_depth():
-        written: Mapping[str, Any] = with_written_patterns(given)
+        written: Mapping[str, Any] = with_written_patterns(python_scalars(given))
     return written
 
 

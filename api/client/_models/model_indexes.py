@@ -25,6 +25,7 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
+from ..._internal.numpy_scalars import python_scalar
 from ..._internal.program_warnings import warn_program
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
@@ -88,7 +89,7 @@ class Index:
     def __init__(
         self, name: str, *fields: str, unique: bool = False, zone: str | None = None, filter: Filter | None = None
     ) -> None:
-        check_bool("unique", unique)
+        unique = check_bool("unique", unique)
         object.__setattr__(self, "filter", filter)
         object.__setattr__(self, "unique", unique)
         object.__setattr__(self, "zone", None if zone is None else parse_zone(check_str("zone", zone)).text)
@@ -217,7 +218,7 @@ class ModelIndexField:
             raise self._error(f"can't be {given!r}, which has no form in JSON") from None
 
     def _index_value(self, value: Any) -> Any:
-        if value is None:
+        if (value := python_scalar(value)) is None:
             return None
         if isinstance(value, str) and self._has_wrapper and self.written.is_typed and not self.written.zone:
             return value  # the nodes convert it, unless the index is still that of version 0.4.0, which has strings

@@ -10,6 +10,7 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.arguments import Text, to_bytes, wrong_type
+from ..._internal.numpy_scalars import python_scalar
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey
@@ -36,6 +37,7 @@ def key_bytes(key: AnyKey, name: str = "key") -> bytes:
         return to_bytes(name, key)
     if isinstance(key, UUID):
         return UUID.__str__(key).encode()
+    key = python_scalar(key)
     if not isinstance(key, int) or isinstance(key, bool):
         raise wrong_type(name, "bytes, str, int or UUID", key)
     try:
@@ -46,7 +48,7 @@ def key_bytes(key: AnyKey, name: str = "key") -> bytes:
 
 def bound_text(name: str, bound: AnyKey) -> Text:
     """That of a range of keys. The texts of UUIDs have the order of their values, and those of numbers have not."""
-    if isinstance(bound, int) and not isinstance(bound, bool):
+    if isinstance(python_scalar(bound), int) and not isinstance(bound, bool):
         remedy = f"{BY_FIELD}. To continue a scan, give its page_token. For a range of strings, give a str"
         raise TypeError(f"{name} can't be an int: {TEXT_ORDER}. {remedy}")
     return key_bytes(bound, name)

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from ..._internal.arguments import Text, check_str, to_bytes
 from ..._internal.indexes.conversions import Conversion, convert_text
+from ..._internal.numpy_scalars import python_scalar
 from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey, AnyOf
@@ -67,7 +68,7 @@ class ShardKey:
 
     def tag(self, given: object) -> bytes:
         """The hash tag for a value of the field. Like a query, it takes the text of a UUID or a date."""
-        value = given.value if isinstance(given, Enum) else given
+        value = given.value if isinstance(given, Enum) else python_scalar(given)
         if isinstance(value, str) and self._kind in TEXT_FORMS:
             with suppress(InvalidRequest):
                 value = convert_text(value, TEXT_FORMS[self._kind])

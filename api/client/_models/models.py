@@ -20,6 +20,7 @@ from msgspec import Raw
 from typing_extensions import ReadOnly, is_typeddict
 
 from ..._internal.documents.json_values import dumped_model
+from ..._internal.numpy_scalars import encodable_scalar
 from ..._internal.values.paths import names_of
 from ...errors import format_key
 from .._core.value_codecs import validated_model
@@ -362,7 +363,8 @@ def decoded_by_hook(kind: Any, value: object) -> Any:
 def unchecked_json(value: Any) -> bytes:
     """What the library of a model writes, which may load as something else. Raises TypeError and ValueError."""
     if is_pydantic(type(value)):
-        return str(value.model_dump_json(by_alias=True, round_trip=True, warnings=False)).encode()
+        text = value.model_dump_json(by_alias=True, round_trip=True, warnings=False, fallback=encodable_scalar)
+        return str(text).encode()
     adopt_defaults(value)
     return msgspec.json.encode(value, enc_hook=encoded_by_hook)
 
