@@ -3,7 +3,7 @@ version: v2
 clean: true
 inputs:
   - directory: ../../api/proto
-    paths: [../../api/proto/ringhold/v1]
+    paths: [../../api/proto/api, ../../api/proto/ringhold/v1]
 plugins:
   - local: [go, tool, protoc-gen-go]
     out: gen

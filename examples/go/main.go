@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -43,14 +45,21 @@ type cluster struct {
 	token   string
 }
 
+func transportCredentials(caFile string) (credentials.TransportCredentials, error) {
+	if caFile == "" {
+		return insecure.NewCredentials(), nil
+	}
+	return credentials.NewClientTLSFromFile(caFile, "")
+}
+
 func connect(endpoints []string, caFile, token string) (*cluster, error) {
-	tls, err := credentials.NewClientTLSFromFile(caFile, "")
+	transport, err := transportCredentials(caFile)
 	if err != nil {
 		return nil, err
 	}
 	c := &cluster{token: token}
 	for _, endpoint := range endpoints {
-		connection, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(tls), grpc.WithNoProxy())
+		connection, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(transport), grpc.WithNoProxy())
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +96,9 @@ func leavesDoubt(err error) bool {
 func (c *cluster) retry(attempt func(context.Context, pb.KVClient) error) error {
 	call, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	call = metadata.AppendToOutgoingContext(call, "authorization", "Bearer "+c.token)
+	if c.token != "" {
+		call = metadata.AppendToOutgoingContext(call, "authorization", "Bearer "+c.token)
+	}
 	for pause := 20 * time.Millisecond; ; pause = min(2*pause, pauseMax) {
 		ctx, cancel := context.WithTimeout(call, attemptTimeout)
 		err := attempt(ctx, c.nodes[c.current])
@@ -170,12 +181,12 @@ func (c *cluster) find(index, text string) (matches []*pb.Match, err error) {
 }
 
 func run(arguments []string) error {
-	endpoints, caFile := os.Getenv("RINGHOLD_ENDPOINTS"), os.Getenv("RINGHOLD_TLS_CA_FILE")
-	if len(arguments) != 1 || endpoints == "" || caFile == "" {
-		return errors.New("set RINGHOLD_ENDPOINTS, RINGHOLD_TLS_CA_FILE and RINGHOLD_TOKEN, and name a city")
+	if len(arguments) != 1 {
+		return errors.New("name a city")
 	}
+	endpoints := cmp.Or(os.Getenv("RINGHOLD_ENDPOINTS"), "127.0.0.1:50051,127.0.0.1:50053,127.0.0.1:50055")
 	city := arguments[0]
-	c, err := connect(strings.Split(endpoints, ","), caFile, os.Getenv("RINGHOLD_TOKEN"))
+	c, err := connect(strings.Split(endpoints, ","), os.Getenv("RINGHOLD_TLS_CA_FILE"), os.Getenv("RINGHOLD_TOKEN"))
 	if err != nil {
 		return err
 	}

@@ -46,11 +46,12 @@ class Cluster {
   #current = 0;
 
   constructor(endpoints, caFile, token) {
-    const nodeOptions = { ca: readFileSync(caFile) };
+    const scheme = caFile ? "https" : "http";
+    const nodeOptions = caFile ? { ca: readFileSync(caFile) } : {};
     this.#nodes = endpoints.map((endpoint) =>
-      createClient(KV, createGrpcTransport({ baseUrl: `https://${endpoint}`, nodeOptions })),
+      createClient(KV, createGrpcTransport({ baseUrl: `${scheme}://${endpoint}`, nodeOptions })),
     );
-    this.#headers = { authorization: `Bearer ${token}` };
+    this.#headers = token ? { authorization: `Bearer ${token}` } : {};
   }
 
   /** Makes attempts until one succeeds or is refused, or the time is over. Throws the error of the last. */
@@ -108,10 +109,9 @@ class Cluster {
 }
 
 async function run(args) {
-  const { RINGHOLD_ENDPOINTS: endpoints, RINGHOLD_TLS_CA_FILE: caFile, RINGHOLD_TOKEN: token = "" } = process.env;
-  if (args.length !== 1 || !endpoints || !caFile) {
-    throw new Error("set RINGHOLD_ENDPOINTS, RINGHOLD_TLS_CA_FILE and RINGHOLD_TOKEN, and name a city");
-  }
+  if (args.length !== 1) throw new Error("name a city");
+  const endpoints = process.env.RINGHOLD_ENDPOINTS || "127.0.0.1:50051,127.0.0.1:50053,127.0.0.1:50055";
+  const { RINGHOLD_TLS_CA_FILE: caFile, RINGHOLD_TOKEN: token } = process.env;
   const [city] = args;
   const cluster = new Cluster(endpoints.split(","), caFile, token);
   console.log(`visit ${await cluster.increment(Buffer.from(`visits/${city}`))}`);

@@ -66,6 +66,7 @@ def test_the_guide_prints_what_it_says(
     """Each of its programs runs, and each `print` is followed by its output as a comment."""
     monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
     markdown = page.read_text().replace('Client.local("./', f'Client.local("{tmp_path}/')
+    markdown = markdown.replace("127.0.0.1:50053", shared_three[1].grpc)
     programs = re.findall(r"^```python\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE)
     assert programs
     for program in programs:

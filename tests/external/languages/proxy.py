@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 
 import grpc
 from support.nodes import NodeProcess
@@ -21,10 +21,11 @@ class LosingProxy(grpc.GenericRpcHandler):
 
     def service(self, call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler:
         def forward(request: bytes, context: grpc.ServicerContext) -> bytes:
-            authorization = dict(call.invocation_metadata)["authorization"]
+            authorization = dict(call.invocation_metadata).get("authorization")
             if self.lost and self._later_token:
                 authorization = f"Bearer {self._later_token}"
-            stub, metadata = self._node.unary_unary(call.method), [("authorization", authorization)]
+            stub = self._node.unary_unary(call.method)
+            metadata = [("authorization", authorization)] if authorization else []
             if call.method.endswith("/Increment") and not self.lost:
                 with suppress(grpc.RpcError):  # a refusal is lost, too
                     stub(request, metadata=metadata, timeout=60)
@@ -39,19 +40,23 @@ class LosingProxy(grpc.GenericRpcHandler):
         return grpc.unary_unary_rpc_method_handler(forward)
 
 
-@contextmanager
-def losing_proxy(node: NodeProcess, later_token: str | None = None) -> Iterator[LosingProxy]:
+def losing_proxy(node: NodeProcess, later_token: str | None = None) -> AbstractContextManager[LosingProxy]:
     """It has the certificate of the node."""
     authority, key, certificate = (
         (node.certificates / name).read_bytes() for name in ("ca.crt", f"{node.name}.key", f"{node.name}.crt")
     )
-    with (
-        grpc.secure_channel(node.grpc, grpc.ssl_channel_credentials(authority)) as channel,
-        ThreadPoolExecutor() as pool,
-    ):
+    channel = grpc.secure_channel(node.grpc, grpc.ssl_channel_credentials(authority))
+    return proxy_to(channel, grpc.ssl_server_credentials([(key, certificate)]), later_token)
+
+
+@contextmanager
+def proxy_to(
+    channel: grpc.Channel, tls: grpc.ServerCredentials | None = None, later_token: str | None = None
+) -> Iterator[LosingProxy]:
+    with channel, ThreadPoolExecutor() as pool:
         proxy = LosingProxy(channel, later_token)
         server = grpc.server(pool, [proxy])
-        port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, certificate)]))
+        port = server.add_secure_port("127.0.0.1:0", tls) if tls else server.add_insecure_port("127.0.0.1:0")
         proxy.address = f"127.0.0.1:{port}"
         server.start()
         try:

@@ -13,8 +13,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import grpc
 import pytest
-from external.languages.proxy import losing_proxy
+from external.languages.proxy import losing_proxy, proxy_to
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, running_nodes
 from support.ports import free_ports
@@ -24,6 +25,7 @@ from ringhold import Client, RequestOutcome, Set, Tls
 ROOT = Path(__file__).resolve().parents[3]
 GUIDE = (ROOT / "docs" / "guide" / "other-languages.md").read_text()
 BLOCKS = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
+INDEX_SETUP, USER_SETUP = [block for block in BLOCKS if block.startswith("ringhold ")]
 ENVIRONMENT = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 """With `buf` and `ringhold`."""
 USERS_OF_ROME = 250
@@ -64,7 +66,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         with Client(endpoints, tls=tls, timeout=60) as first:
             token = first.admin.create_user("root", roles=["admin"])
         variables = ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints, "RINGHOLD_TLS_CA_FILE": str(authority)}
-        (setup,) = [block for block in BLOCKS if "ringhold index create" in block]
+        setup = INDEX_SETUP + USER_SETUP
         command = ["bash", "-ec", f'{setup}echo; echo "$RINGHOLD_TOKEN"']
         printed = subprocess.check_output(command, env=variables | {"RINGHOLD_TOKEN": token}, text=True)
         with Client(endpoints, tls=tls, token=token, timeout=60) as admin:
@@ -72,16 +74,60 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
             yield Shop(nodes, admin, variables | {"RINGHOLD_TOKEN": printed.split()[-1]})
 
 
-@pytest.fixture(scope="module", params=["go", "node"])
-def program(request: pytest.FixtureRequest, shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Program:
-    """Built in a copy by the block of the guide, whose last line runs it."""
-    copy, example = tmp_path_factory.mktemp(request.param), f"examples/{request.param}"
+@pytest.fixture(scope="module")
+def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The first endpoint of `ringhold dev`, which has no TLS and no users."""
+    port = free_ports(6)[0]
+    command = ["ringhold", "dev", "--base-port", str(port), "--data-dir", tmp_path_factory.mktemp("dev") / "data"]
+    variables = ENVIRONMENT | {"RINGHOLD_ENDPOINTS": f"127.0.0.1:{port}"}
+    with subprocess.Popen(command, env=ENVIRONMENT) as process:
+        try:
+            subprocess.run(["bash", "-ec", f"ringhold health --wait 120\n{INDEX_SETUP}"], env=variables, check=True)
+            yield variables["RINGHOLD_ENDPOINTS"]
+        finally:
+            process.terminate()
+
+
+def build(language: str, ending: str, copy: Path) -> tuple[Path, list[str]]:
+    """Runs the guide's block with this ending in a copy, up to its last line. Returns the directory and that line."""
+    example = f"examples/{language}"
     for folder in (example, "api/proto"):
         shutil.copytree(ROOT / folder, copy / folder, ignore=shutil.ignore_patterns("gen", "node_modules"))
-    (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n")]
+    (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n") and block.endswith(f"{ending}\n")]
     *building, running = block.splitlines()
     subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=ENVIRONMENT, check=True)
-    return Program(request.param, copy / example, running.split()[:-1], shop.variables)
+    return copy / example, running.split()
+
+
+@pytest.fixture(scope="module", params=["go", "node"])
+def program(request: pytest.FixtureRequest, shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Program:
+    folder, command = build(request.param, "Paris", tmp_path_factory.mktemp(request.param))
+    return Program(request.param, folder, command[:-1], shop.variables)
+
+
+def test_the_retry_policy_of_grpc_counts_a_lost_response_once(dev: str, tmp_path: Path) -> None:
+    """The first example prints what the guide says, and also gets past a dead endpoint."""
+    folder, command = build("go", "./basic", tmp_path)
+
+    def run(endpoints: str) -> str:
+        return subprocess.check_output(
+            command, cwd=folder, env=ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints}, text=True
+        )
+
+    assert (folder / "basic" / "main.go").read_text().split("`")[1] in GUIDE  # the service config
+    assert f"```text\n{run(dev)}```" in GUIDE
+    with proxy_to(grpc.insecure_channel(dev)) as proxy:
+        assert run(f"127.0.0.1:{free_ports(1)[0]},{proxy.address}").endswith("visit 2\n")
+    assert len(proxy.lost) == 1
+
+
+def test_a_development_cluster_needs_no_tls_or_token(program: Program, dev: str) -> None:
+    """The program prints what the guide says."""
+    with Client(dev, timeout=60) as client:
+        client.delete("visits/Paris")
+    done = program.run("Paris", endpoints=dev, tls_ca_file="", token="")
+    assert done.returncode == 0, done.stderr
+    assert f"```text\n{done.stdout}```" in GUIDE
 
 
 def test_each_node_is_a_gateway(program: Program, shop: Shop) -> None:

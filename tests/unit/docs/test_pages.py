@@ -110,7 +110,7 @@ def test_python_parses() -> None:
         assert ast.parse(block, filename=page).body, page
 
 
-@pytest.mark.parametrize(("language", "program"), [("go", "go/main.go"), ("js", "node/main.js")])
+@pytest.mark.parametrize(("language", "program"), [("go", "go/basic/main.go"), ("js", "node/main.js")])
 def test_other_languages_are_quoted(language: str, program: str) -> None:
     """Their blocks are parts of the programs that `make languages-test` runs."""
     quoted = [" ".join(block.split()) for page in PAGES for block in blocks(page, language)]
