@@ -182,7 +182,7 @@ class AsyncView(Generic[Decoded]):
         try:
             if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
                 return encoded
-            record = LoadedRecord(stored, self.codec.decode, encode_json)
+            record = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json)
         except (ValueError, LookupError, TypeError, AttributeError):  # a value that does not decode is replaced
             return encoded
         return record.updated(value)

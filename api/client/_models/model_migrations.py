@@ -132,7 +132,7 @@ class Migration:
             if not isinstance(result, dict | None):
                 raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
             text = self._text(document if result is None else result, record.key)
-        loaded = LoadedRecord(text, partial(load_model, self._model, key=record.key))
+        loaded = LoadedRecord(stored=text, load=partial(load_model, self._model, key=record.key))
         self._writer.checked(loaded.value, loaded.rewritten)
         # The check comes first, because pydantic reads more digits of a Decimal once it is stored as a string.
         migrated = with_computed(self._model, loaded.migrated())

@@ -293,13 +293,13 @@ class ModelPatch:
         """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
         load = partial(load_model, self._model, key=key)
         try:
-            return LoadedRecord(stored, load)
+            return LoadedRecord(stored=stored, load=load)
         except ModelMismatch:
             with suppress(TypeError, ValueError, RecursionError):  # the error about the record is the one to raise
                 document = parsed(stored)
                 for path, value in self._changes.items():
                     set_field(document, self._steps[path], parsed(unchecked_json(value)))
-                return LoadedRecord(msgspec.json.encode(document), load)
+                return LoadedRecord(stored=msgspec.json.encode(document), load=load)
             raise
 
     def _located(self, value: Any, path: str) -> tuple[Path, Any]:

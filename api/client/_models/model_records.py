@@ -52,7 +52,7 @@ class LoadedRecord:
     """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise."""
 
     def __init__(
-        self, stored: bytes, load: Callable[[bytes], Any], dump: Callable[[Any], bytes] = unchecked_json
+        self, *, stored: bytes, load: Callable[[bytes], Any], dump: Callable[[Any], bytes] = unchecked_json
     ) -> None:
         self.value = load(stored)
         self._load = load

@@ -51,7 +51,7 @@ class ModelWriter:
     def encode_over(self, stored: bytes, value: Any) -> bytes:
         """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced."""
         try:
-            record = LoadedRecord(stored, partial(load_model, self.model))
+            record = LoadedRecord(stored=stored, load=partial(load_model, self.model))
         except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
         return self.checked(value, record.updated)
