@@ -81,7 +81,7 @@ class AsyncStoredActions:
     async def patch_first(
         self, order_by: Sequence[str], changes: Any, options: Mapping[str, Any]
     ) -> Record[Any] | None:
-        request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options.get("skip_locked"))
+        request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options["skip_locked"])
         edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
         patch = Patch(b"", changes, **edits)
         patch._fill_edits(request.edits)
