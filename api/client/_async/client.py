@@ -104,7 +104,7 @@ from ..results import (
     WithPrevious,
 )
 from .admin import AsyncAdmin
-from .diagnostics import AsyncDiagnostics, AsyncLookupDiagnostics, diagnostics_of
+from .diagnostics import AsyncDiagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import AsyncMatches, AsyncResults
 from .paging import (
     PAUSES_S,
@@ -596,7 +596,7 @@ class AsyncClient:
         )
         sender = self._sender
         call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
-        call.spend(await AsyncDiagnostics(self, timeout=timeout).before_patches([mutation]))
+        call.spend(await AsyncDiagnostics(self, timeout).before_patches([mutation]))
         return await sender.run(call)
 
     async def touch(
@@ -644,7 +644,7 @@ class AsyncClient:
         """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
         self._sender.connections.check_usable()
         return AsyncTransaction(self._sender.core, self._sender.run)._checked_by(
-            lambda operations, timeout: AsyncDiagnostics(self, timeout=timeout).before_patches(operations)
+            lambda operations, timeout: AsyncDiagnostics(self, timeout).before_patches(operations)
         )
 
     async def resolve(
@@ -691,7 +691,7 @@ class AsyncClient:
         check_bool("raise_on_error", raise_on_error)
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):
-            await AsyncDiagnostics(self, timeout=timeout).before_patches(operations)
+            await AsyncDiagnostics(self, timeout).before_patches(operations)
         results = await self._sender.batch(operations, request_id, timeout)
         return without_errors(results) if raise_on_error else results
 
@@ -783,15 +783,10 @@ class AsyncClient:
         pages.begin(page_token)
         matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if self._sender.core.config.diagnostics and not (page_token or allow_partial or pages.stale or limit == 0):
-            options = {
-                "start": start,
-                "end": end,
-                "where": where,
-                "filter": filter,
-                "hash_tag": hash_tag,
-                "timeout": timeout,
-            }
-            matches._diagnose(AsyncLookupDiagnostics(self, name, value, options))
+            diagnostics = lookup_diagnostics(
+                self, name, value, start=start, end=end, where=where, filter=filter, hash_tag=hash_tag, timeout=timeout
+            )
+            matches._diagnose(diagnostics)
         return matches
 
     def query(
@@ -930,7 +925,8 @@ class AsyncClient:
         pages.begin(page_token)
         results: AsyncResults[Any] = AsyncResults(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            results._diagnose(AsyncDiagnostics(self, Scope(prefix, start=start or after, end=end), filter, timeout))
+            scope = Scope(prefix, start=start or after, end=end)
+            results._diagnose(AsyncDiagnostics(self, timeout).selecting(scope, filter))
         return results
 
     async def count(
@@ -951,7 +947,8 @@ class AsyncClient:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count async for page in all_pages(self._sender, request, timeout)])
-        await AsyncDiagnostics(self, Scope(prefix, start=start, end=end), filter, timeout).after_result(count)
+        scope = Scope(prefix, start=start, end=end)
+        await AsyncDiagnostics(self, timeout).selecting(scope, filter).after_result(count)
         return count
 
     async def count_matches(
@@ -972,15 +969,10 @@ class AsyncClient:
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
         count: int = sum([page.count async for page in counted_entries(self._sender, request, timeout)])
-        options = {
-            "start": start,
-            "end": end,
-            "where": where,
-            "filter": filter,
-            "hash_tag": hash_tag,
-            "timeout": timeout,
-        }
-        await AsyncLookupDiagnostics(self, name, value, options).after_result(count)
+        diagnostics = lookup_diagnostics(
+            self, name, value, start=start, end=end, where=where, filter=filter, hash_tag=hash_tag, timeout=timeout
+        )
+        await diagnostics.after_result(count)
         return count
 
     async def count_by_value(
@@ -994,7 +986,7 @@ class AsyncClient:
         request = wire.options_request(name, value, options)
         request.count_by_value = True
         counts = await value_counts(counted_entries(self._sender, request, options.get("timeout")))
-        await AsyncLookupDiagnostics(self, name, value, options).after_result(counts)
+        await lookup_diagnostics(self, name, value, **options).after_result(counts)
         return counts
 
     async def explain_query(
@@ -1046,7 +1038,7 @@ class AsyncClient:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        diagnostics = AsyncLookupDiagnostics(self, name, value, options, request.key_prefix)
+        diagnostics = lookup_diagnostics(self, name, value, request.key_prefix, **options)
         await diagnostics.before_bulk_write()
         count = await delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
         if not count:
@@ -1101,7 +1093,8 @@ class AsyncClient:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        diagnostics = AsyncDiagnostics(self, Scope(prefix, start=start, end=end), filter, timeout)
+        scope = Scope(prefix, start=start, end=end)
+        diagnostics = AsyncDiagnostics(self, timeout).selecting(scope, filter)
         await diagnostics.before_bulk_write()
         count = await delete_pages(self._sender, request, timeout_s)
         if not count:
@@ -1247,7 +1240,7 @@ class AsyncClient:
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
         check_watch(request.key, request.prefix)
         if request.HasField("index"):
-            await AsyncLookupDiagnostics(self, request.index.name, None, {}).after_result([])
+            await lookup_diagnostics(self, request.index.name, None).after_result([])
         has_present = check_bool("with_present", with_present) and not token
         sender = self._sender  # the watch's position is valid only in this sender's cluster
         watch = await AsyncWatch[bytes](

@@ -130,6 +130,7 @@ from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
 from .queries import AsyncQuery
 from .run import Result, read_and_write
+from .sampler import Scope
 from .sender import sender_of
 from .transaction_queries import ShardSelection
 from .watch import AsyncWatch
@@ -344,7 +345,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             return found
 
         return ShardSelection(
-            diagnostics=AsyncDiagnostics(self.client, filter=wire.CheckedFilter()),
+            diagnostics=AsyncDiagnostics(self.client).selecting(Scope(), wire.CheckedFilter()),
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),
             may_match=None if wanted.is_plain else wanted.may_match,

@@ -4,7 +4,7 @@ The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/referen
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 SAMPLE_TIMEOUT_S = 2.0
 """Timeout for diagnostic requests. They also get at most a quarter of the call's timeout."""
 
-EVERYTHING = Scope()
-
 
 class AsyncDiagnostics:
     """The checks of one call. Those that depend on `is_enabled` send no request with the default settings."""
@@ -41,16 +39,22 @@ class AsyncDiagnostics:
     may_sample = True
     """False for a read that must not depend on the leaders, or whose empty result means nothing."""
 
-    def __init__(
-        self, owner: HasSender, scope: Scope = EVERYTHING, filter: Filter | None = None, timeout: Duration | None = None
-    ) -> None:
-        self.scope = scope
-        self.has_model = isinstance(filter, CheckedFilter)
-        """A field that a model declares is never a typo."""
+    has_model = False
+    """A field that a model declares is never a typo."""
+
+    scope = Scope()
+    _filter: Filter | None = None
+
+    def __init__(self, owner: HasSender, timeout: Duration | None = None) -> None:
         self._owner = owner
-        self._filter = filter
         self._timeout = timeout
         self._claimed: list[tuple[str, Hashable]] = []
+
+    def selecting(self, scope: Scope, filter: Filter | None) -> Self:
+        self.scope = scope
+        self.has_model = isinstance(filter, CheckedFilter)
+        self._filter = filter
+        return self
 
     @property
     def sender(self) -> AsyncSender:
@@ -63,7 +67,8 @@ class AsyncDiagnostics:
 
     @property
     def _sampler(self) -> AsyncSampler:
-        return AsyncSampler(self.sender, min(SAMPLE_TIMEOUT_S, self.sender.core.call_timeout_s(self._timeout) / 4))
+        timeout_s = min(SAMPLE_TIMEOUT_S, self.sender.core.call_timeout_s(self._timeout) / 4)
+        return AsyncSampler(sender=self.sender, timeout_s=timeout_s)
 
     def _is_new(self, check: str, subject: Hashable) -> bool:
         """Claims a check, so that other calls of this client skip it."""
@@ -120,7 +125,8 @@ class AsyncDiagnostics:
         history = self.sender.check_history
         subject = (repr(self.scope), *(each.shape for each in negated))
         if negated and subject not in history.passed:
-            sampler = AsyncSampler(self.sender, self.sender.core.call_timeout_s(self._timeout), is_required=True)
+            timeout_s = self.sender.core.call_timeout_s(self._timeout)
+            sampler = AsyncSampler(sender=self.sender, timeout_s=timeout_s, is_required=True)
             mistakes = await self._field_mistakes(sampler, negated)
             if mistakes == []:
                 history.note_passed(subject)
@@ -279,10 +285,10 @@ class AsyncLookupDiagnostics(AsyncDiagnostics):
     """The checks of a call that names an index. To the cluster, an unknown name is an index without entries."""
 
     def __init__(
-        self, owner: HasSender, name: str, value: object, options: Mapping[str, Any], key_prefix: bytes = b""
+        self, *, owner: HasSender, name: str, value: object, options: Mapping[str, Any], prefix: bytes
     ) -> None:
-        scope = Scope(key_prefix, options.get("hash_tag"), index_name=name)
-        super().__init__(owner, scope, options.get("filter"), options.get("timeout"))
+        super().__init__(owner, options.get("timeout"))
+        self.selecting(Scope(prefix, options.get("hash_tag"), index_name=name), options.get("filter"))
         self.has_model |= isinstance(value, CheckedTuple)
         self._name = name
         self._value = value
@@ -316,4 +322,12 @@ class AsyncLookupDiagnostics(AsyncDiagnostics):
 
 
 def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | None) -> AsyncDiagnostics:
-    return AsyncDiagnostics(owner, Scope(criteria.prefix, criteria.hash_tag or None), criteria.filter, timeout)
+    scope = Scope(criteria.prefix, criteria.hash_tag or None)
+    return AsyncDiagnostics(owner, timeout).selecting(scope, criteria.filter)
+
+
+def lookup_diagnostics(
+    owner: HasSender, name: str, value: object, prefix: bytes = b"", /, **options: Any
+) -> AsyncDiagnostics:
+    """`prefix` is the key prefix of a view, and `options` are those of the lookup."""
+    return AsyncLookupDiagnostics(owner=owner, name=name, value=value, options=options, prefix=prefix)

@@ -55,7 +55,7 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .diagnostics import AsyncDiagnostics, AsyncLookupDiagnostics, diagnostics_of
+from .diagnostics import AsyncDiagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import AsyncMatches, AsyncResults
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import AsyncQuery
@@ -503,7 +503,7 @@ class AsyncView(Generic[Decoded]):
             return count
         async for page in self._counted_pages(first, request, options):
             count += page.count
-        await AsyncLookupDiagnostics(self.client, name, value, options, self.prefix).after_result(count)
+        await lookup_diagnostics(self.client, name, value, self.prefix, **options).after_result(count)
         return count
 
     async def count_by_value(
@@ -517,7 +517,7 @@ class AsyncView(Generic[Decoded]):
         request.count_by_value = True
         if (first := await self._first_count(request, options)) is not None:
             counted = await value_counts(self._counted_pages(first, request, options))
-            await AsyncLookupDiagnostics(self.client, name, value, options, self.prefix).after_result(counted)
+            await lookup_diagnostics(self.client, name, value, self.prefix, **options).after_result(counted)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]

@@ -105,7 +105,7 @@ from ..results import (
     WithPrevious,
 )
 from .admin import Admin
-from .diagnostics import Diagnostics, LookupDiagnostics, diagnostics_of
+from .diagnostics import Diagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .paging import (
@@ -592,7 +592,7 @@ class Client:
         )
         sender = self._sender
         call = sender.core.patch(mutation, timeout, return_record)  # checks the arguments before any request
-        call.spend(Diagnostics(self, timeout=timeout).before_patches([mutation]))
+        call.spend(Diagnostics(self, timeout).before_patches([mutation]))
         return sender.run(call)
 
     def touch(
@@ -640,7 +640,7 @@ class Client:
         """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
         self._sender.connections.check_usable()
         return Transaction(self._sender.core, self._sender.run)._checked_by(
-            lambda operations, timeout: Diagnostics(self, timeout=timeout).before_patches(operations)
+            lambda operations, timeout: Diagnostics(self, timeout).before_patches(operations)
         )
 
     def resolve(
@@ -687,7 +687,7 @@ class Client:
         check_bool("raise_on_error", raise_on_error)
         operations = list(operations) if isinstance(operations, Iterator) else operations
         if isinstance(operations, list | tuple):
-            Diagnostics(self, timeout=timeout).before_patches(operations)
+            Diagnostics(self, timeout).before_patches(operations)
         results = self._sender.batch(operations, request_id, timeout)
         return without_errors(results) if raise_on_error else results
 
@@ -779,15 +779,10 @@ class Client:
         pages.begin(page_token)
         matches: Matches[Any] = Matches(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if self._sender.core.config.diagnostics and not (page_token or allow_partial or pages.stale or limit == 0):
-            options = {
-                "start": start,
-                "end": end,
-                "where": where,
-                "filter": filter,
-                "hash_tag": hash_tag,
-                "timeout": timeout,
-            }
-            matches._diagnose(LookupDiagnostics(self, name, value, options))
+            diagnostics = lookup_diagnostics(
+                self, name, value, start=start, end=end, where=where, filter=filter, hash_tag=hash_tag, timeout=timeout
+            )
+            matches._diagnose(diagnostics)
         return matches
 
     def query(
@@ -926,7 +921,8 @@ class Client:
         pages.begin(page_token)
         results: Results[Any] = Results(pages, lambda: next_page(self._sender, pages, page_timeout_s))
         if not (page_token or limit == 0 or consistency == "stale" or allow_partial or segment):
-            results._diagnose(Diagnostics(self, Scope(prefix, start=start or after, end=end), filter, timeout))
+            scope = Scope(prefix, start=start or after, end=end)
+            results._diagnose(Diagnostics(self, timeout).selecting(scope, filter))
         return results
 
     def count(
@@ -947,7 +943,8 @@ class Client:
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         count: int = sum([page.count for page in all_pages(self._sender, request, timeout)])
-        Diagnostics(self, Scope(prefix, start=start, end=end), filter, timeout).after_result(count)
+        scope = Scope(prefix, start=start, end=end)
+        Diagnostics(self, timeout).selecting(scope, filter).after_result(count)
         return count
 
     def count_matches(
@@ -968,15 +965,10 @@ class Client:
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
         count: int = sum([page.count for page in counted_entries(self._sender, request, timeout)])
-        options = {
-            "start": start,
-            "end": end,
-            "where": where,
-            "filter": filter,
-            "hash_tag": hash_tag,
-            "timeout": timeout,
-        }
-        LookupDiagnostics(self, name, value, options).after_result(count)
+        diagnostics = lookup_diagnostics(
+            self, name, value, start=start, end=end, where=where, filter=filter, hash_tag=hash_tag, timeout=timeout
+        )
+        diagnostics.after_result(count)
         return count
 
     def count_by_value(
@@ -990,7 +982,7 @@ class Client:
         request = wire.options_request(name, value, options)
         request.count_by_value = True
         counts = value_counts(counted_entries(self._sender, request, options.get("timeout")))
-        LookupDiagnostics(self, name, value, options).after_result(counts)
+        lookup_diagnostics(self, name, value, **options).after_result(counts)
         return counts
 
     def explain_query(
@@ -1042,7 +1034,7 @@ class Client:
             whole_index=check_bool("whole_index", whole_index),
             dry_run=check_bool("dry_run", dry_run),
         )
-        diagnostics = LookupDiagnostics(self, name, value, options, request.key_prefix)
+        diagnostics = lookup_diagnostics(self, name, value, request.key_prefix, **options)
         diagnostics.before_bulk_write()
         count = delete_pages(self._sender, request, self._sender.core.call_timeout_s(options.get("timeout")))
         if not count:
@@ -1095,7 +1087,8 @@ class Client:
         """
         timeout_s = self._sender.core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
-        diagnostics = Diagnostics(self, Scope(prefix, start=start, end=end), filter, timeout)
+        scope = Scope(prefix, start=start, end=end)
+        diagnostics = Diagnostics(self, timeout).selecting(scope, filter)
         diagnostics.before_bulk_write()
         count = delete_pages(self._sender, request, timeout_s)
         if not count:
@@ -1241,7 +1234,7 @@ class Client:
         request = wire.watch_request(selector("key", key, prefix, index), prefix, index, with_previous)
         check_watch(request.key, request.prefix)
         if request.HasField("index"):
-            LookupDiagnostics(self, request.index.name, None, {}).after_result([])
+            lookup_diagnostics(self, request.index.name, None).after_result([])
         has_present = check_bool("with_present", with_present) and not token
         sender = self._sender  # the watch's position is valid only in this sender's cluster
         watch = Watch[bytes](

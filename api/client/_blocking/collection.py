@@ -131,6 +131,7 @@ from .match_patches import MatchPatches
 from .migrations import PageMigration
 from .queries import Query
 from .run import Result, read_and_write
+from .sampler import Scope
 from .sender import sender_of
 from .transaction_queries import ShardSelection
 from .watch import Watch
@@ -345,7 +346,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             return found
 
         return ShardSelection(
-            diagnostics=Diagnostics(self.client, filter=wire.CheckedFilter()),
+            diagnostics=Diagnostics(self.client).selecting(Scope(), wire.CheckedFilter()),
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),
             may_match=None if wanted.is_plain else wanted.may_match,

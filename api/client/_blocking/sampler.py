@@ -44,7 +44,7 @@ class Sampler:
     If the sample `is_required`, transient errors are raised instead.
     """
 
-    def __init__(self, sender: Sender, timeout_s: float, *, is_required: bool = False) -> None:
+    def __init__(self, *, sender: Sender, timeout_s: float, is_required: bool = False) -> None:
         self._sender = sender
         self._timeout_s = timeout_s
         self._is_required = is_required

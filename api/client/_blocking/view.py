@@ -56,7 +56,7 @@ from ..operations import (
     WatchOptions,
 )
 from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
-from .diagnostics import Diagnostics, LookupDiagnostics, diagnostics_of
+from .diagnostics import Diagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import Matches, Results
 from .paging import index_listing, value_counts, warn_of_moving_records
 from .queries import Query
@@ -502,7 +502,7 @@ class View(Generic[Decoded]):
             return count
         for page in self._counted_pages(first, request, options):
             count += page.count
-        LookupDiagnostics(self.client, name, value, options, self.prefix).after_result(count)
+        lookup_diagnostics(self.client, name, value, self.prefix, **options).after_result(count)
         return count
 
     def count_by_value(
@@ -516,7 +516,7 @@ class View(Generic[Decoded]):
         request.count_by_value = True
         if (first := self._first_count(request, options)) is not None:
             counted = value_counts(self._counted_pages(first, request, options))
-            LookupDiagnostics(self.client, name, value, options, self.prefix).after_result(counted)
+            lookup_diagnostics(self.client, name, value, self.prefix, **options).after_result(counted)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
