@@ -41,6 +41,8 @@ class NodeSettings:
     sync_wait_s_max: float = 0.0
     slow_request_s: float = 0.0
     memory: MemoryBudget = field(default_factory=MemoryBudget)
+    counts_downtime: bool = False
+    """Whether log time includes the time for which the node was stopped. Only for a local directory."""
     heal_after_s: int = HEAL_AFTER_S_DEFAULT
     """What a cluster that this node creates begins with. Different only in the simulator."""
     feature_level_max: int = FEATURE_LEVEL

@@ -58,6 +58,7 @@ from .rebalance.link_trial import LinkTrial
 from .rebalance.rebalancing import Rebalancing
 from .rebalance.snapshot_advice import SnapshotAdvisor
 from .rebalance.topology_changes import RunInThread, run_inline
+from .replication.downtime import WALL_CLOCK_KEY, Downtime
 from .replication.events import (
     ClaimsStored,
     DiskHealthChanged,
@@ -192,6 +193,12 @@ class RunningNode:
             config=GroupsConfig.of(settings),
         )
         self.groups = self.replication.groups
+        self._downtime = Downtime(
+            replicas=self.replication.replica_set.replicas,
+            store=self.replication.write_loop.store_node_row,
+            clock=clock,
+            wall_clock_ms=self._parts.wall_clock_ms,
+        )
         self._leadership_log = LeadershipLog(log=context.log, clock=clock, supervisor=self.supervisor)
         self.disk_space = DiskSpaceMonitor(
             device=self._parts.device,
@@ -434,6 +441,9 @@ class RunningNode:
         self._are_groups_open = True
         replication.tallies.resume(load_tallies(self._parts.engine, partial(self.scrubber.report_discarded, "tally")))
         replication.log_clocks.resume(partial(self.scrubber.report_discarded, "clocks"))
+        if self.settings.counts_downtime:
+            stored = self._parts.engine.get(WALL_CLOCK_KEY)
+            self._downtime.resume(stored, partial(self.scrubber.report_discarded, "clocks.wall"))
         self.scrubber.start()
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())
@@ -456,6 +466,9 @@ class RunningNode:
         self.snapshots.start()
         self._connect_to_members()
         await self._wait_for_leaders()
+        if self.settings.counts_downtime:
+            self._downtime.record()
+            spawn("downtime", self._downtime.run())
         self._is_serving = True
         if self.settings.scrub_bytes_per_s:
             spawn("scrubber", self.scrubber.run())
