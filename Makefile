@@ -333,6 +333,7 @@ upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both eng
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the data directories that tests/releases/fixtures lacks.
 	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters
+	cd tests && ../$(CHECKS)/python -m releases.local_directory
 
 .PHONY: sim
 sim: installed ## The simulator over the first SEEDS seeds (make sim SEEDS=300).

@@ -33,7 +33,10 @@ CLIENT_PHRASES = {
 }
 PHRASES = {
     SOURCE.name: CLIENT_PHRASES,
-    "sender.py": {"await asyncio.to_thread(self.lease.release)": "self.lease.release()"},
+    "sender.py": {
+        "await in_thread(self.lease.release)": "self.lease.release()",
+        "await in_thread(self.lease.renew, ": "self.lease.renew(",
+    },
     "iterators.py": {NO_TRUTH: "return self._read_ahead()"},
     "transaction_queries.py": {NO_TRUTH: "return self.exists()"},
     "transactions.py": {

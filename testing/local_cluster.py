@@ -9,11 +9,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from ..api._internal.host.interpreter import NEEDS_POSIX
 from ..api._internal.host.system import IS_POSIX
 from ..api.errors import AccessDenied
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 from ..node.local.children import (
-    NEEDS_POSIX,
     ChildNode,
     LocalNode,
     local_nodes,

@@ -7,6 +7,7 @@ See docs/operate/troubleshoot.md.
 import asyncio
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil, inf
 from pathlib import Path
@@ -115,10 +116,13 @@ class FolderDevice:
         space = read_disk_space(self._folder)
         reserve = reserve_in_bytes(self._reserve_bytes, space.total_bytes)
         wanted = min(BALLAST_BYTES_MAX, reserve // 2)
-        if wanted and not self._ballast_bytes and space.free_bytes >= 2 * reserve:
+        if wanted and not self._ballast_bytes and space.free_bytes >= 2 * reserve and self._needs_ballast():
             self._create_ballast(wanted)
             space = read_disk_space(self._folder)
         return space._replace(free_bytes=space.free_bytes + self._ballast_bytes)
+
+    def _needs_ballast(self) -> bool:
+        return True
 
     def _create_ballast(self, size: int) -> None:
         file = os.open(self._ballast, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, FILE_MODE)
@@ -126,6 +130,17 @@ class FolderDevice:
             allocate(file, size)
         finally:
             os.close(file)
+
+
+class LocalDirectoryDevice(FolderDevice):
+    """Has no ballast while the data is smaller than one, because deleting records would then free too little."""
+
+    def _needs_ballast(self) -> bool:
+        size = 0
+        for path in self._folder.glob("engine/**/*"):
+            with suppress(FileNotFoundError):  # the engine has just deleted it
+                size += path.stat().st_size
+        return size >= BALLAST_BYTES_MAX
 
 
 class FakeDevice:

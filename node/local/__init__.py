@@ -1,1 +1,1 @@
-"""Nodes that run as child processes of an application, a test or `ringhold dev`."""
+"""Nodes that run for a local directory, a test or `ringhold dev`."""

@@ -1,21 +1,21 @@
 """Starts nodes as child processes that never outlive their parent.
 
-Applications load this module, so it imports nothing of the node itself.
+Tests of applications load this module, so it imports nothing of the node itself.
 """
 
 import os
 import socket
 import subprocess
-import sys
 import time
 import weakref
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from ...api._internal.host.durability import FILE_MODE
+from ...api._internal.host.interpreter import node_environment, python_executable
 from ...api._internal.host.system import IS_POSIX
 from ..runtime.signals import exit_text
 
@@ -25,11 +25,6 @@ STOP_TIMEOUT_S = 10.0
 PROBE_TIMEOUT_S = 1.0
 POLL_INTERVAL_S = 0.01
 LOG_LINES_SHOWN = 20
-
-NEEDS_POSIX = "nodes need Linux or macOS. On Windows, use WSL"
-
-PARENT_VARIABLES = ("RINGHOLD_", "PYTHONOPTIMIZE", "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION")
-"""Prefixes of environment variables that would misconfigure a node, slow it down or keep it from starting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +51,7 @@ def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
 
 def serve_command(node: LocalNode, nodes: Sequence[LocalNode], secret_file: Path) -> list[str]:
     """The command of one of `nodes`, which form a cluster. The node stops when its stdin closes."""
-    command = [sys.executable, "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
+    command = [python_executable(), "-P", "-m", "ringhold", "serve", "--stop-with-stdin", "--name", node.name]
     command += ["--data-dir", str(node.data_dir), "--grpc", node.grpc, "--http", node.http]
     # The settings that it inherits may name other addresses, as those of the image do.
     command += ["--advertise-grpc", node.grpc, "--advertise-http", node.http]
@@ -90,15 +85,6 @@ class ChildNode:
         """None while the node runs."""
         return self._process.poll()
 
-    def stop(self) -> None:
-        """Lets the node finish its requests. Kills it after STOP_TIMEOUT_S, or if the wait is interrupted."""
-        try:
-            self._process.terminate()
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(STOP_TIMEOUT_S)
-        finally:
-            self.kill()
-
     def kill(self) -> None:
         """Returns when the process has ended."""
         with self._process:  # closes its stdin, and waits
@@ -129,8 +115,7 @@ if IS_POSIX:
 
 
 def environment_with(settings: Mapping[str, object]) -> dict[str, str]:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(PARENT_VARIABLES)}
-    environment["SSL_CERT_FILE"] = os.devnull  # or importing aiohttp reads all authorities twice, which takes 0.1 s
+    environment = node_environment()
     for name, value in settings.items():
         environment[f"RINGHOLD_{name.upper().replace('.', '__')}"] = str(value)
     return environment

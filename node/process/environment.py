@@ -5,6 +5,7 @@ import random
 import secrets
 import socket
 from collections.abc import Callable
+from dataclasses import replace
 
 from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...gossip.config import lan, local
@@ -15,7 +16,7 @@ from ...ring.node import NodeDescriptor
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
 from ..context import NodeSettings
-from ..datadir.disk_space import FolderDevice
+from ..datadir.disk_space import FolderDevice, LocalDirectoryDevice
 from ..datadir.folder import Identity
 from ..logs import event_log, get_logger
 from ..membership.bootstrap import FORMATION_ROUTE
@@ -63,9 +64,11 @@ def make_node(
     exchange: HttpGossipTransport,
     health: HealthService,
     fail: Callable[[str, BaseException], None],
+    *,
+    is_embedded: bool = False,
 ) -> RunningNode:
     """Compose the node with the real clock, network and disk."""
-    settings = node_settings(config, opened.identity)
+    settings = replace(node_settings(config, opened.identity), counts_downtime=is_embedded)
     rng = random.Random(secrets.randbits(128))
     logger = get_logger("node").bind(node=settings.node.name)
 
@@ -99,7 +102,7 @@ def make_node(
     parts = NodeParts(
         engine=opened.engine,
         progress=opened.sequenced,
-        device=FolderDevice(config.data_dir, config.disk_reserve_bytes),
+        device=(LocalDirectoryDevice if is_embedded else FolderDevice)(config.data_dir, config.disk_reserve_bytes),
         persist_cluster=persist_cluster,
         pin_level=pin_level,
         make_transport=make_transport,

@@ -1,8 +1,10 @@
 """The life of a node process, from its start to its exit code, in the order in which things happen."""
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from typing import Any
 
 from ...gossip.authentication import RequestSender
 from ...gossip.http import ClusterGuard, HttpGossipTransport
@@ -12,6 +14,7 @@ from ..datadir.folder import DataFolder
 from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger
 from ..membership.identity_conflict import GenerationTooLow
+from ..node import RunningNode
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import BootClock
 from ..runtime.garbage_collector import freeze_existing_objects
@@ -31,6 +34,14 @@ from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_st
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
 from .supervisor_link import SupervisorLink
 from .upkeep import start_upkeep
+
+
+@dataclass(frozen=True, slots=True)
+class Embedding:
+    """Controls the node of a local directory: `signals` stop it, and `announce` runs at its start."""
+
+    signals: StopSignals
+    announce: Callable[[RunningNode], Coroutine[Any, Any, None]]
 
 
 @dataclass(slots=True)
@@ -57,7 +68,9 @@ class RunResult:
         self.stop_requested.set()
 
 
-async def run_node(config: NodeConfig, link: SupervisorLink | None = None) -> int:
+async def run_node(
+    config: NodeConfig, link: SupervisorLink | None = None, *, embedding: Embedding | None = None
+) -> int:
     """Run a node until it is stopped or has left its cluster, and return the exit code: 1 if a part has failed, else 0.
 
     Raises StartupError.
@@ -66,13 +79,14 @@ async def run_node(config: NodeConfig, link: SupervisorLink | None = None) -> in
     log = get_logger("node")
     if config.is_exposed:
         log.warning("node_insecure", reason="other machines can connect to this node, and nothing is encrypted")
-    signals = StopSignals()
-    # systemd signals all processes of a service, and the supervisor passes its own signal on. That is no second one.
-    install_signal_handlers(signals, on_sigterm=signals.graceful.set if link else None)
+    signals = embedding.signals if embedding else StopSignals()
+    if embedding is None:
+        # systemd signals all processes of a service, and the supervisor forwards its own signal. That is no second one.
+        install_signal_handlers(signals, on_sigterm=signals.graceful.set if link else None)
     try:
-        result = await run_once(config, signals, link, above_generation=0)
+        result = await run_once(config, signals, link, embedding, above_generation=0)
         while result.newer_generation is not None:
-            result = await run_once(config, signals, link, above_generation=result.newer_generation)
+            result = await run_once(config, signals, link, embedding, above_generation=result.newer_generation)
     except STARTUP_ERRORS as error:
         raise StartupError(str(error)) from error
     except Damaged as error:
@@ -85,7 +99,11 @@ async def run_node(config: NodeConfig, link: SupervisorLink | None = None) -> in
 
 
 async def run_once(
-    config: NodeConfig, signals: StopSignals, link: SupervisorLink | None, above_generation: int
+    config: NodeConfig,
+    signals: StopSignals,
+    link: SupervisorLink | None,
+    embedding: Embedding | None,
+    above_generation: int,
 ) -> RunResult:
     """Start a node with a generation greater than `above_generation`, run it until it should stop, and drain it.
 
@@ -120,7 +138,9 @@ async def run_once(
             result.fail(part, error)
 
         health = await add_standard_services(server)
-        node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
+        node = make_node(
+            config, opened, checks, exchange, health, note_damage_and_fail, is_embedded=embedding is not None
+        )
         ports = BoundPorts(server, listeners)
         direct, peer_server = await start_servers(node, opened.engine, checks, config, ports, stack, link)
         start_upkeep(node, opened, config, checks)
@@ -134,6 +154,8 @@ async def run_once(
             make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
             if link is not None:
                 node.supervisor.spawn("reports to the supervisor", link.report(node, BootClock()))
+            if embedding is not None:
+                node.supervisor.spawn("announcement", embedding.announce(node))
             await result.stop_requested.wait()
         finally:
             await drain(node, server, direct, config.drain_timeout_s)

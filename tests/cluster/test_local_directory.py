@@ -1,36 +1,59 @@
 """`Client.local`. The tutorial's test grows such a directory into a cluster."""
 
+import asyncio
 import os
 import re
 import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
+import venv
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 
 import grpc
-import psutil
 import pytest
 from support.fronts import channel_over
+from support.local_directories import nodes_of, wait_until_stopped
 from support.network_peers import KINDS, PeerAddress, hello_status
 from support.nodes import wait_until
 from support.ports import free_ports
 from support.transcripts import check_commands
 
-from ringhold import AccessDenied, AsyncClient, Client, Unavailable
+from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavailable
+from ringhold.api._internal.host.installation import PACKAGE
+from ringhold.api._internal.host.interpreter import python_executable
+from ringhold.api._internal.local.launching import NodeHandle
+from ringhold.api._internal.local.locks import is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
-from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.local import children
+from ringhold.node.datadir.folder import DataFolder, read_identity
+from ringhold.node.local.children import is_ready
+from ringhold.node.replication.downtime import WALL_CLOCK_KEY
+from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.folder_lock import FolderLock
+from ringhold.node.storage.opening import open_engine
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guide" / "local.md"
 
-OWNER = """
+COUNTER = """
+import sys
+from ringhold import Client
+
+print("imported", flush=True)
+for _ in sys.stdin:
+    print(Client.local(sys.argv[1], timeout=60).increment("n"), flush=True)
+"""
+
+FORKING = """
 import os, signal, sys
 from ringhold import Client
 
@@ -49,12 +72,58 @@ os.waitpid(child, 0)
 if os.fork():
     print(client.increment("n"), flush=True)
 sys.stdin.read()
+print(client.increment("n"), flush=True)
+"""
+
+SERVICE = """
+import atexit, json, os, pathlib, signal, sys
+
+def node_pid():
+    return json.loads(pathlib.Path(sys.argv[1], "local.node").read_text())["pid"]
+
+atexit.register(lambda: print(client.increment("n"), node_pid() == first))
+sys.path += sys.argv[2:]
+from ringhold import Client
+
+client = Client.local(sys.argv[1], keep_alive=120, timeout=60)
+first = node_pid()
+os.kill(first, signal.SIGTERM)
+while pathlib.Path(sys.argv[1], "local.gate").read_text():  # until the signal has cancelled keep_alive
+    client.exists("n")
 """
 
 
-def nodes_of(path: Path) -> list[psutil.Process]:
-    descendants = psutil.Process().children(recursive=True)
-    return [each for each in descendants if {"serve", str(path)} <= set(each.as_dict(["cmdline"])["cmdline"] or ())]
+def start(program: str, path: Path) -> "subprocess.Popen[bytes]":
+    command = [sys.executable, "-P", "-c", program, str(path)]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, process_group=0)
+
+
+def count_at_once(processes: "list[subprocess.Popen[bytes]]") -> list[int]:
+    for each in processes:
+        each.stdin.write(b"\n")
+    return sorted(int(each.stdout.readline()) for each in processes)
+
+
+def shift_stored_wall_time(path: Path, seconds: int) -> None:
+    with closing(open_engine("sqlite", path / "engine")) as engine:
+        row = verify_checksum(engine.get(WALL_CLOCK_KEY))
+        wall_ms = int.from_bytes(row[:8]) + seconds * 1000
+        engine.write(WriteBatch({WALL_CLOCK_KEY: add_checksum(wall_ms.to_bytes(8) + row[8:])}))
+
+
+@contextmanager
+def serving(path: Path) -> Iterator[Client]:
+    address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    options = ["--data-dir", str(path), "--grpc", address, "--http", http, "--stop-with-stdin"]
+    command = [sys.executable, "-P", "-m", "ringhold", "serve", *options]
+    with subprocess.Popen(command, stdin=subprocess.PIPE), Client(address, timeout=60) as client:
+        yield client
+
+
+def kill_node(path: Path) -> None:
+    (node,) = nodes_of(path)
+    node.kill()
+    wait_until(lambda: not is_locked(path / "local.node"), "the node has ended")
 
 
 def status_of(address: str, method: str, path: str, token: str = "") -> int:
@@ -109,33 +178,160 @@ async def test_the_clients_of_a_process_share_one_private_node(tmp_path: Path) -
         del dropped
         assert await last.increment("n") == 3
     assert nodes_of(path) == []
+    assert sum(each.stat().st_size for each in path.rglob("*")) < 2**20
+
+
+@pytest.mark.parametrize(
+    "count", [pytest.param(2, marks=pytest.mark.long), pytest.param(16, marks=pytest.mark.exhaustive)]
+)
+def test_processes_that_open_a_new_directory_at_once_share_one_node(tmp_path: Path, count: int) -> None:
+    """They drop each client, as Streamlit does. The node outlives its starter, but not the last process."""
+    path = tmp_path / "new"
+    with ExitStack() as stack:
+        *first, last = processes = [stack.enter_context(start(COUNTER, path)) for _ in range(count + 1)]
+        assert {each.stdout.readline() for each in processes} == {b"imported\n"}
+        assert count_at_once(first) == list(range(1, count + 1))
+        assert count_at_once([last]) == [count + 1]
+        for each in first:
+            os.killpg(each.pid, signal.SIGKILL)
+            each.wait()
+        assert count_at_once([last]) == [count + 2]
+        last.kill()
+    wait_until_stopped(path)
+    assert read_identity(path).generation == 1
 
 
 @pytest.mark.exhaustive
-def test_writes_survive_a_killed_application(tmp_path: Path) -> None:
-    """Neither Ctrl-C nor the end of a fork stops the node, and a surviving fork does not keep the directory locked."""
-    command = [sys.executable, "-c", OWNER, str(tmp_path)]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0) as owner:
-        assert owner.stdout.readline() == b"3\n"
-        with pytest.raises(RuntimeError, match=f"in use by process {owner.pid}. To share.*ringhold serve"):
-            Client.local(tmp_path)
-        os.kill(owner.pid, signal.SIGKILL)
-        owner.wait()
-        with Client.local(tmp_path, timeout=60) as client:
-            assert client.increment("n") == 4
-
-
-@pytest.mark.exhaustive
-def test_writes_survive_a_killed_node(tmp_path: Path) -> None:
-    """Calls say what has happened, and work again once the directory is reopened."""
-    with Client.local(tmp_path, timeout=60) as client:
+@pytest.mark.parametrize("moment", ["before the node notices", "while the node stops"])
+def test_a_process_opens_while_the_last_one_closes(tmp_path: Path, moment: str) -> None:
+    """It keeps the node or starts the next one, and `close` returns in both cases."""
+    with start(COUNTER, tmp_path) as other, ThreadPoolExecutor() as threads:
+        other.stdout.readline()
+        client = Client.local(tmp_path, timeout=60)
         client.increment("n")
-        nodes_of(tmp_path)[0].kill()
-        wait_until(lambda: not nodes_of(tmp_path), "the node has ended")
-        with pytest.raises(Unavailable, match="killed by SIGKILL"):
-            client.get("n", timeout=1)
-        Client.local(tmp_path).close()
+        address = client.admin.topology().nodes[0].http_address
+        closed = threads.submit(client.close)
+        while moment == "while the node stops" and is_ready(SimpleNamespace(http=address)):
+            pass
+        assert count_at_once([other]) == [2]
+        closed.result()
+    assert nodes_of(tmp_path) == []
+
+
+@pytest.mark.long
+def test_the_last_write_of_a_vendored_service_succeeds(tmp_path: Path) -> None:
+    """It follows a SIGTERM to the node, in the last `atexit` function. Only `sys.path` leads to the packages."""
+    venv.create(tmp_path / "bare", symlinks=True)
+    (tmp_path / "vendor").mkdir()
+    (tmp_path / "vendor" / "ringhold").symlink_to(PACKAGE)
+    (tmp_path / "service.py").write_text(SERVICE)
+    for name in ("sqlite3", "aiohttp"):  # only the node imports them
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('a module of the application')")
+    command = [tmp_path / "bare/bin/python", "-E", "service.py", "data", "vendor", sysconfig.get_path("purelib")]
+    environment = os.environ | {"PYTHONHOME": str(tmp_path / "missing")}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.returncode) == ("1 True\n", 0), done.stderr
+    assert nodes_of(tmp_path / "data") == []
+
+
+@pytest.mark.parametrize("executable", ["", None, "/bin/sh"])
+def test_a_host_that_embeds_python_is_not_run_as_the_node(
+    executable: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Under uWSGI, `sys.executable` is the server."""
+    interpreter = Path(sys.executable)
+    monkeypatch.setattr(sys, "executable", executable)
+    assert Path(python_executable()).parent == interpreter.parent
+
+
+@pytest.mark.exhaustive
+def test_a_fork_outlives_a_killed_application(tmp_path: Path) -> None:
+    """Neither Ctrl-C nor the end of a fork stops the node. A fork needs the node only once it uses a client."""
+    with start(FORKING, tmp_path) as parent:
+        assert parent.stdout.readline() == b"3\n"
+        assert read_identity(tmp_path).generation == 1
+        parent.kill()
+        wait_until_stopped(tmp_path)
+        parent.stdin.close()
+        assert parent.stdout.read() == b"4\n"
+    wait_until_stopped(tmp_path)
+
+
+@pytest.mark.long
+def test_the_next_call_restarts_a_killed_node_whose_ttls_have_run_on(tmp_path: Path) -> None:
+    """Not even the first read returns an expired record."""
+    with Client.local(tmp_path, timeout=60) as client:
+        client.set("short", "v", {"kind": "cached"}, ttl=600)
+        client.set("long", "v", {"kind": "cached"}, ttl=7_200)
+        limiter = client.rate_limiter("calls", limit=1, per=600)
+        assert limiter.acquire(wait=0)
+        kill_node(tmp_path)
+        shift_stored_wall_time(tmp_path, -3_600)
+        assert [each.key for each in client.find("kind", "cached")] == [b"long"]
+        assert not client.exists("short", consistency="stale")
+        assert 3_400 < client.get("long").ttl_s < 3_600
+        assert limiter.acquire(wait=0)
+
+
+@pytest.mark.exhaustive
+def test_ttls_never_expire_early(tmp_path: Path) -> None:
+    """A clock that went backwards adds nothing, and neither does the time before a server ran on the directory."""
+    with Client.local(tmp_path, timeout=60) as client:
+        client.set("k", "v", ttl=600)
+    shift_stored_wall_time(tmp_path, 3_600)
+    with Client.local(tmp_path, timeout=60) as client:
+        assert 400 < client.get("k").ttl_s <= 600
+    shift_stored_wall_time(tmp_path, -3_600)
+    with serving(tmp_path) as client:
+        assert client.exists("k")
+    with Client.local(tmp_path, timeout=60) as client:
+        assert 400 < client.get("k").ttl_s <= 600
+
+
+@pytest.mark.exhaustive
+async def test_running_calls_and_watches_survive_a_killed_node(tmp_path: Path) -> None:
+    """Each write is applied once."""
+
+    async def count() -> None:
+        for _ in range(50):
+            await client.increment("n")
+
+    async with AsyncClient.local(tmp_path, timeout=60) as client, await client.watch("n") as changes:
+        writers = asyncio.gather(*(count() for _ in range(4)))
+        for expected in range(1, 201):
+            assert int((await anext(changes)).record.value) == expected
+            if expected == 20:
+                nodes_of(tmp_path)[0].kill()
+        await writers
+        assert (await client.get("n")).value == b"200"
+
+
+@pytest.mark.long
+def test_keep_alive_keeps_the_node_for_the_next_client(tmp_path: Path) -> None:
+    """A client that does not give the argument leaves the time as it is."""
+    Client.local(tmp_path, keep_alive=120).close()
+    (node,) = nodes_of(tmp_path)
+    Client.local(tmp_path).close()
+    assert nodes_of(tmp_path) == [node]
+    Client.local(tmp_path, keep_alive=0.1).close()
+    wait_until_stopped(tmp_path)
+
+
+@pytest.mark.exhaustive
+def test_a_server_takes_over_from_an_idle_node(tmp_path: Path) -> None:
+    """It does not wait for `keep_alive` to run out."""
+    with Client.local(tmp_path, keep_alive=120, timeout=60) as client:
+        client.increment("n")
+    with serving(tmp_path) as client:
         assert client.increment("n") == 2
+
+
+@pytest.mark.parametrize(("keep_alive", "error"), [(-1, InvalidRequest), (inf, InvalidRequest), (True, TypeError)])
+def test_a_wrong_keep_alive_is_refused(tmp_path: Path, keep_alive: float, error: type[Exception]) -> None:
+    """Nothing is created."""
+    with pytest.raises(error, match="keep_alive"):
+        Client.local(tmp_path, keep_alive=keep_alive)
+    assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.exhaustive
@@ -144,6 +340,9 @@ def test_a_deleted_directory_starts_empty_and_can_have_users(tmp_path: Path) -> 
     with Client.local(tmp_path, timeout=60) as old:
         old.increment("n")
         shutil.rmtree(tmp_path)
+        wait_until(old._sender.lease.needs_renewal, "the node has ended")
+        with pytest.raises(Unavailable, match="deleted or moved"):
+            old.get("n")
         with Client.local(tmp_path, timeout=60) as new:
             old.close()
             assert (new.increment("n"), len(nodes_of(tmp_path))) == (1, 1)
@@ -163,13 +362,14 @@ def test_a_directory_opens_after_a_move_and_without_its_file_modes(tmp_path: Pat
         (path / "cluster-secret").chmod(0o644)
         with Client.local(path, timeout=60) as new:
             assert new.increment("n") == 2
-            assert nodes_of(tmp_path / "old") == []
+            wait_until_stopped(tmp_path / "old")
+            assert new.increment("n") == 3
 
 
 @pytest.mark.long
 def test_an_interrupted_start_leaves_nothing_running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The second attempt gets as far as the first."""
-    monkeypatch.setattr(children, "is_ready", lambda _: signal.default_int_handler(signal.SIGINT, None))
+    monkeypatch.setattr(NodeHandle, "wait_until_ready", lambda *_: signal.default_int_handler(signal.SIGINT, None))
     for _ in range(2):
         with pytest.raises(KeyboardInterrupt):
             Client.local(tmp_path)
@@ -178,7 +378,7 @@ def test_an_interrupted_start_leaves_nothing_running(tmp_path: Path, monkeypatch
 
 @pytest.mark.parametrize(
     ("file", "message"),
-    [("sales.csv", "such as 'sales.csv'"), ("node-1/identity.json", "ringhold dev"), ("identity.json", "unknown")],
+    [("sales.csv", "such as 'sales.csv'"), ("node-1/identity.json", "ringhold dev"), ("identity.json", "other files")],
 )
 def test_a_directory_with_other_files_is_left_alone(tmp_path: Path, file: str, message: str) -> None:
     """Nothing is added to it."""
@@ -189,13 +389,21 @@ def test_a_directory_with_other_files_is_left_alone(tmp_path: Path, file: str, m
     assert len(list(tmp_path.iterdir())) == 1
 
 
-def test_the_directory_of_a_running_or_removed_node_is_refused(tmp_path: Path) -> None:
-    """Starting on the latter would set its data aside."""
+@pytest.mark.parametrize(("lock", "holder"), [("node.lock", "a server"), ("local.lock", "a process with Ringhold 0.5")])
+def test_a_directory_that_cannot_be_shared_is_refused(tmp_path: Path, lock: str, holder: str) -> None:
+    """The error says who has it."""
+    with ExitStack() as stack:
+        stack.callback(FolderLock(tmp_path, lock).release)
+        with pytest.raises(RuntimeError, match=f"in use by {holder}"):
+            Client.local(tmp_path)
+
+
+@pytest.mark.exhaustive
+def test_the_directory_of_a_removed_node_is_refused(tmp_path: Path) -> None:
+    """Starting on it would set its data aside."""
     with closing(DataFolder(tmp_path)) as folder:
         folder.open_identity(name="a", cluster="ringhold", engine="sqlite")
         folder.mark_left()
-        with pytest.raises(RuntimeError, match="To share the data"):
-            Client.local(tmp_path)
     with pytest.raises(RuntimeError, match="cluster of several nodes"):
         Client.local(tmp_path)
 

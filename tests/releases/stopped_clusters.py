@@ -9,7 +9,7 @@ import shutil
 import tarfile
 import tempfile
 from collections import defaultdict
-from contextlib import ExitStack, closing
+from contextlib import closing
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
@@ -144,21 +144,28 @@ def fixture_path(version, engine):
 
 
 def unpack_cluster(folder, version, engine):
-    with tarfile.open(fixture_path(version, engine)) as archive:
+    unpack(fixture_path(version, engine), folder)
+    return StoppedCluster(folder, engine)
+
+
+def unpack(fixture, folder):
+    with tarfile.open(fixture) as archive:
         for member in archive:
             path = folder / member.name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(archive.extractfile(member).read())
-    return StoppedCluster(folder, engine)
 
 
 def write_fixture(version, engine):
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        folder = write_cluster(Path(name), version, engine).folder
-        archive = stack.enter_context(tarfile.open(fixture_path(version, engine), "w:xz"))
-        left_out = {path for pattern in NOT_IN_FIXTURES for path in folder.glob(pattern)}
+    with tempfile.TemporaryDirectory() as name:
+        pack(write_cluster(Path(name), version, engine).folder, fixture_path(version, engine), NOT_IN_FIXTURES)
+
+
+def pack(folder, fixture, excluded):
+    with tarfile.open(fixture, "w:xz") as archive:
+        left_out = {path for pattern in excluded for path in folder.glob(pattern)}
         for path in sorted(path for path in folder.rglob("*") if path.is_file() and path not in left_out):
-            assert name.encode() not in path.read_bytes(), f"{path} contains a path of this machine"
+            assert bytes(folder) not in path.read_bytes(), f"{path} contains a path of this machine"
             member = tarfile.TarInfo(str(path.relative_to(folder)))
             member.size = path.stat().st_size
             with path.open("rb") as content:

@@ -6,15 +6,21 @@ See docs/reference/python.md, "Installing only the client".
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.util import find_spec
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[3]
 
 
+def has_nodes() -> bool:
+    """In ringhold-client, `ringhold.node` is a module instead of a package."""
+    spec = find_spec("ringhold.node")
+    return spec is not None and spec.submodule_search_locations is not None
+
+
 def install_command(extra: str) -> str:
     """The command that adds an extra to the distribution that is installed."""
-    is_whole = (PACKAGE / "node" / "__init__.py").exists()
-    return f"pip install '{'ringhold' if is_whole else 'ringhold-client'}[{extra}]'"
+    return f"pip install '{'ringhold' if has_nodes() else 'ringhold-client'}[{extra}]'"
 
 
 @contextmanager

@@ -3,12 +3,14 @@
 import asyncio
 import random
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
+from ..._internal.local.opening import in_thread
 from ..._internal.redirects import Target
-from ...errors import RingholdError
+from ...errors import RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.check_history import CheckHistory
@@ -25,6 +27,7 @@ from .flow import run_in_flow
 from .run import Result
 
 if TYPE_CHECKING:
+    from ..._internal.local.directories import DirectoryLease
     from .turns import AsyncTurn, AsyncTurns
 
 
@@ -32,16 +35,6 @@ SUSPENDED = (
     "this object was created before the test, and would bypass the `ringhold_cluster` fixture: "
     "get it from the client again"
 )
-
-
-class NodeLease(Protocol):
-    """Keeps the node of a local directory running."""
-
-    def release(self) -> None:
-        """Blocks until the node has stopped, unless other clients use it."""
-
-    def explain(self, error: Exception) -> None:
-        """Adds a note to the error of a call if the node has ended."""
 
 
 class AsyncSender:
@@ -64,7 +57,7 @@ class AsyncSender:
         self.connections = AsyncConnections(
             config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
-        self.lease: NodeLease | None = None
+        self.lease: DirectoryLease | None = None
         self.on_call: Callable[[Sequence[str]], None] | None = None
         self.check_history = CheckHistory()
         self._is_closed = False
@@ -99,7 +92,7 @@ class AsyncSender:
                 await self._original.close()
         finally:
             if self.lease is not None:
-                await asyncio.to_thread(self.lease.release)
+                await in_thread(self.lease.release)
 
     def redirected(self, target: Target | None) -> "AsyncSender":
         """The sender to use for a test cluster, or the original one for None. That one refuses calls in between."""
@@ -172,6 +165,9 @@ class AsyncSender:
         connections = self.connections
         if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
             return await run_in_flow(connections.traffic, call, self.run)
+        if self.lease is not None and self.lease.needs_renewal():
+            connections.check_usable()
+            await in_thread(self.lease.renew, self.core.routing.move_to)
         effect = connections.start(call)
         while True:
             if isinstance(effect, SendRequest):  # `match` takes three times as long
@@ -179,15 +175,19 @@ class AsyncSender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                if self.lease is not None:
-                    self.lease.explain(effect.error)
                 raise effect.error
             elif isinstance(effect, SendAll):
                 event = AllEnded(await connections.send_all(effect.sends))
             else:
-                await asyncio.sleep(effect.seconds)
+                await self._pause(effect.seconds)
                 event = SleepEnded()
             effect = connections.handle(call, event)
+
+    async def _pause(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+        if self.lease is not None and self.lease.needs_renewal():
+            with suppress(Unavailable):  # only the call knows whether its write may have been applied
+                await in_thread(self.lease.renew, self.core.routing.move_to)
 
 
 class HasSender(Protocol):

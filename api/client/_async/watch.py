@@ -192,9 +192,12 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
 
 async def keep_stream(watches: WatchMultiplexer, run_stream: Callable[[], Awaitable[None]]) -> float | None:
     """Runs one call of the stream. Returns the pause before the next one, None if no watch is left."""
+    pause_s = 0.0
     try:
         await run_stream()
     except (RingholdError, ValueError) as error:  # the latter if the client is closed
         if not isinstance(error, TRANSIENT_ERRORS):  # of these the call has told the watches
             watches.end_all(error)
-    return 0.0 if watches.is_needed() else None
+        else:
+            pause_s = 0.1  # a local directory that can't be reopened fails each call at once
+    return pause_s if watches.is_needed() else None

@@ -23,6 +23,7 @@ from ..._internal.arguments import (
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue
 from ..._internal.indexes.selections import requested_definition
+from ..._internal.local.opening import lease_directory
 from ..._internal.redirects import REDIRECTS
 from ...errors import (
     InDoubt,
@@ -184,25 +185,25 @@ class Client:
         cls,
         path: str | PathLike[str],
         *,
+        keep_alive: Duration | None = None,
         token: str | Callable[[], str] | None = None,
         timeout: Duration = 10.0,
         config: ClientConfig | None = None,
     ) -> Self:
         """Returns a client that keeps its data in the directory `path`, with no server to run. See docs/guide/local.md.
 
-        The call creates the directory if needed, starts a private node as a child process, and blocks until it serves.
-        The clients of one process share that node, which stops when the last one is closed or the process ends.
-        `token` is needed only if you have created users.
+        The call creates the directory if needed, and blocks until a private node serves it. All of your processes that
+        open the directory share that node, which stops when the last of them closes its clients or exits. With
+        `keep_alive`, it waits that many seconds for the next client. `token` is needed only if you have created users.
 
-        Raises RuntimeError if another process has the directory open, or if it contains unrelated files or belongs to
-        a cluster of several nodes. With only `ringhold-client` installed, it raises ModuleNotFoundError.
+        Raises RuntimeError if the directory contains unrelated files, is in use by a server or belongs to a cluster of
+        several nodes. With only `ringhold-client` installed, it raises ModuleNotFoundError.
         """
-        from ....node.local.directory import DIRECTORIES
 
         config = config or ClientConfig()
         if isinstance(config, ClientConfig) and config.diagnostics is None:
             config = replace(config, diagnostics=True)
-        lease = DIRECTORIES.lease(path)
+        lease = lease_directory(path, keep_alive=keep_alive)
         with ExitStack() as on_failure:
             on_failure.callback(lease.release)
             opened = cls(lease.endpoint, token=token or lease.token, timeout=timeout, config=config)

@@ -4,12 +4,13 @@
 import random
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
 from ..._internal.redirects import Target
-from ...errors import RingholdError
+from ...errors import RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.check_history import CheckHistory
@@ -26,6 +27,7 @@ from .flow import run_in_flow
 from .run import Result
 
 if TYPE_CHECKING:
+    from ..._internal.local.directories import DirectoryLease
     from .turns import Turn, Turns
 
 
@@ -33,16 +35,6 @@ SUSPENDED = (
     "this object was created before the test, and would bypass the `ringhold_cluster` fixture: "
     "get it from the client again"
 )
-
-
-class NodeLease(Protocol):
-    """Keeps the node of a local directory running."""
-
-    def release(self) -> None:
-        """Blocks until the node has stopped, unless other clients use it."""
-
-    def explain(self, error: Exception) -> None:
-        """Adds a note to the error of a call if the node has ended."""
 
 
 class Sender:
@@ -65,7 +57,7 @@ class Sender:
         self.connections = BlockingConnections(
             config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
-        self.lease: NodeLease | None = None
+        self.lease: DirectoryLease | None = None
         self.on_call: Callable[[Sequence[str]], None] | None = None
         self.check_history = CheckHistory()
         self._is_closed = False
@@ -171,6 +163,9 @@ class Sender:
         connections = self.connections
         if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
             return run_in_flow(connections.traffic, call, self.run)
+        if self.lease is not None and self.lease.needs_renewal():
+            connections.check_usable()
+            self.lease.renew(self.core.routing.move_to)
         effect = connections.start(call)
         while True:
             if isinstance(effect, SendRequest):  # `match` takes three times as long
@@ -178,15 +173,19 @@ class Sender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                if self.lease is not None:
-                    self.lease.explain(effect.error)
                 raise effect.error
             elif isinstance(effect, SendAll):
                 event = AllEnded(connections.send_all(effect.sends))
             else:
-                time.sleep(effect.seconds)
+                self._pause(effect.seconds)
                 event = SleepEnded()
             effect = connections.handle(call, event)
+
+    def _pause(self, seconds: float) -> None:
+        time.sleep(seconds)
+        if self.lease is not None and self.lease.needs_renewal():
+            with suppress(Unavailable):  # only the call knows whether its write may have been applied
+                self.lease.renew(self.core.routing.move_to)
 
 
 class HasSender(Protocol):

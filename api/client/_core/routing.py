@@ -314,6 +314,14 @@ class Routing:
             self._unchecked -= {source, *(node.grpc_address for node in topology.nodes)}
             self.endpoints_to_check = [address for address in self.endpoints_to_check if address in self._unchecked]
 
+    def move_to(self, endpoint: str) -> None:
+        """Forgets all other addresses, because the only node has restarted at this one."""
+        self._addresses = self._endpoints = (endpoint,)
+        self._partitions = [PartitionState() for _ in self._partitions]
+        self.endpoints_to_check = []
+        self._is_outdated = True
+        self._requested_at = -inf
+
     def observe_header(self, header: Header, address: str, now: float) -> None:
         """Records the header of a successful answer from an endpoint."""
         if header.topology_epoch > self._epoch:

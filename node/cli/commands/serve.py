@@ -1,6 +1,7 @@
 """`serve`: runs one node in this process, or supervises several, until it is stopped."""
 
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Annotated, Any, NoReturn
 
 import typer
@@ -48,6 +49,7 @@ def serve(
 
     given = given_settings(given_flags(context), config_file)
     config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
+    from ....api._internal.local.locks import wait_for_unused_node
     from ...logs import configure_logs, get_logger
     from ...process.supervision import run_machine
 
@@ -57,6 +59,8 @@ def serve(
     if secret := deprecated.secret_of_local_cluster(config, given):
         get_logger("node").warning("setting_deprecated", reason=f"set --cluster-secret-file; the node uses {secret}")
         config = config.model_copy(update={"cluster_secret_file": secret})
+    with suppress(OSError):  # opening the directory then reports what is wrong
+        wait_for_unused_node(config.data_dir, keep_alive_s=0)
     run_and_exit(run_machine(config, tuple(given)))
 
 

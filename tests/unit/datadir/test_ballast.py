@@ -7,7 +7,13 @@ import pytest
 
 from ringhold.api.limits import MIB
 from ringhold.node.datadir import disk_space
-from ringhold.node.datadir.disk_space import BALLAST_BYTES_MAX, BALLAST_FILE, DiskSpace, FolderDevice
+from ringhold.node.datadir.disk_space import (
+    BALLAST_BYTES_MAX,
+    BALLAST_FILE,
+    DiskSpace,
+    FolderDevice,
+    LocalDirectoryDevice,
+)
 from ringhold.node.storage.folder_lock import FolderError
 
 
@@ -38,6 +44,15 @@ def test_the_ballast_is_deleted_when_the_device_is_almost_full(tmp_path: Path, f
     free_bytes[0] = 200 * MIB
     free_with_ballast(device)
     assert ballast.exists()
+
+
+def test_a_local_directory_gets_its_ballast_when_it_has_grown(tmp_path: Path, free_bytes: list[int]) -> None:
+    """Until then the ballast would be most of its size."""
+    device = LocalDirectoryDevice(tmp_path, 2 * MIB)
+    (tmp_path / "engine").mkdir()
+    for size, ballast_bytes in ((MIB, 0), (BALLAST_BYTES_MAX, MIB)):
+        (tmp_path / "engine" / "rows").write_bytes(bytes(size))
+        assert free_with_ballast(device) == free_bytes[0] + ballast_bytes
 
 
 def test_without_a_reserve_there_is_no_ballast(tmp_path: Path, free_bytes: list[int]) -> None:

@@ -19,13 +19,8 @@ from ringhold.api._internal.host.installation import imports_of_extra, install_c
 
 ROOT = Path(__file__).resolve().parents[3]
 PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli"}
-NEED_NODES = {
-    "ringhold.__main__",
-    "ringhold.testing.local_cluster",
-    "ringhold.api.client._async.client",
-    "ringhold.api.client._blocking.client",
-}
-"""Importing them, or calling `Client.local`, reaches a placeholder, which says what to install."""
+NEED_NODES = {"ringhold.__main__", "ringhold.testing.local_cluster"}
+"""Importing them reaches a placeholder, which says what to install."""
 OPTIONAL = {
     "ringhold.api.backup.s3": {"boto3", "botocore", "urllib3"},
     "ringhold.api.bulk.parquet*": {"pyarrow"},

@@ -1,0 +1,183 @@
+"""The local directories that this process has open. See docs/guide/local.md."""
+
+import atexit
+import os
+import threading
+import weakref
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+from ...errors import Reason, Unavailable
+from ..host.durability import make_folder
+from ..host.system import now_s
+from .launching import DATA_LOCK_FILE, NodeHandle, launch_node
+from .locks import CLIENTS_FILE, GATE_FILE, DirectoryError, LockFile, locked_gate, wait_for_unused_node
+
+READY_TIMEOUT_S = 60.0
+
+
+class OpenDirectory:
+    """This process's shared lock on a directory.
+
+    Garbage collection never releases the lock, because Streamlit and notebooks drop a client just before they open
+    the next one.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.leases: weakref.WeakSet[DirectoryLease] = weakref.WeakSet()
+        self.mutex = threading.RLock()  # a signal handler may close a client
+        self._clients: LockFile | None = None
+
+    @property
+    def is_replaced(self) -> bool:
+        """Whether the directory was deleted or moved while it was open, as by a notebook cell that starts afresh."""
+        return self._clients is not None and not self._clients.is_at(self.path / CLIENTS_FILE)
+
+    def attach(self, keep_alive_s: float | None, node_arguments: list[str]) -> NodeHandle:
+        """Takes the lock, and returns when a node serves. Raises DirectoryError and OSError."""
+        deadline = now_s() + READY_TIMEOUT_S
+        if self._clients is None:
+            self._clients = LockFile(self.path / CLIENTS_FILE, os.O_CREAT)
+        if os.fstat(self._clients.descriptor).st_uid not in (os.geteuid(), 0):  # as for the cluster secret
+            raise DirectoryError("it belongs to another user")
+        with locked_gate(self.path, deadline, os.O_CREAT) as gate:
+            if not self._clients.try_shared():
+                raise DirectoryError("it is in use by a process with Ringhold 0.5.0, which can't share it")
+            if not gate.has_node():
+                gate.set_keep_alive(0)
+                launch_node(self.path, gate, node_arguments)
+            node = NodeHandle(self.path)
+        node.wait_until_ready(deadline)
+        with locked_gate(self.path, deadline) as gate:
+            if keep_alive_s is not None:
+                gate.set_keep_alive(keep_alive_s)
+            os.utime(gate.descriptor)  # shows the node a client that comes and goes between two of its checks
+        return node
+
+    def detach(self) -> None:
+        """Ends all leases, and waits for the node to stop unless it is still needed."""
+        for lease in list(self.leases):
+            lease.has_ended = True
+        self.leases.clear()
+        clients, self._clients = self._clients, None
+        if clients is not None:
+            clients.close()
+            wait_for_unused_node(self.path)
+
+    def disown(self) -> None:
+        """In a forked process, which takes a lock of its own if it ever uses a client."""
+        self.mutex = threading.RLock()
+        for lease in self.leases:
+            lease.node = None
+        if self._clients is not None:
+            os.close(self._clients.descriptor)
+            self._clients = None
+
+
+class DirectoryLease:
+    """One client's use of a directory. Thread-safe."""
+
+    def __init__(self, *, directory: OpenDirectory, keep_alive_s: float | None, node_arguments: list[str]) -> None:
+        self.path = directory.path
+        self.node: NodeHandle | None = None
+        self.endpoint = ""
+        self.has_ended = False
+        self._token = ""
+        self._directory = directory
+        self._keep_alive_s = keep_alive_s
+        self._node_arguments = node_arguments
+
+    def token(self) -> str:
+        return self._token
+
+    def acquire(self) -> None:
+        """Creates the directory if needed, and returns when its node serves. Raises DirectoryError and OSError."""
+        directory = self._directory
+        with directory.mutex, ExitStack() as on_failure:
+            if directory.is_replaced:
+                directory.detach()
+            if not has_data(self.path):
+                make_folder(self.path)
+            directory.leases.add(self)
+            on_failure.callback(self.release)
+            self._attach(lambda _: None)
+            on_failure.pop_all()
+
+    def needs_renewal(self) -> bool:
+        """Ask before each call, because the port of a node that has ended may belong to another program."""
+        node = self.node
+        return node is None or not node.is_running()
+
+    def renew(self, move_to: Callable[[str], None]) -> None:
+        """Finds or starts a node, and passes its endpoint to `move_to` if that is new. Raises Unavailable."""
+        try:
+            with self._directory.mutex:
+                if not self.needs_renewal():  # another thread was first
+                    return
+                if self.has_ended or self._directory.is_replaced or not has_data(self.path):
+                    raise DirectoryError("it has been closed, deleted or moved")
+                self._attach(move_to)
+        except (DirectoryError, OSError) as error:
+            raise Unavailable(Reason.NO_ENDPOINT, f"can't reopen {self.path}: {error}") from None
+
+    def _attach(self, move_to: Callable[[str], None]) -> None:
+        node = self._directory.attach(self._keep_alive_s, self._node_arguments)
+        if node.token != self._token:
+            move_to(node.endpoint)
+        self.endpoint = node.endpoint
+        self._token = node.token
+        self.node = node  # last, because it lets the calls of other threads proceed
+
+    def release(self) -> None:
+        """Blocks until the node has stopped, unless other clients or `keep_alive` keep it running."""
+        directory = self._directory
+        with directory.mutex:
+            self.has_ended = True
+            self.node = None
+            if self in directory.leases:
+                directory.leases.remove(self)
+                if not directory.leases:
+                    directory.detach()
+
+
+def has_data(path: Path) -> bool:
+    """False if the directory is missing or empty. Raises DirectoryError rather than mix data with unrelated files."""
+    names = set(os.listdir(path)) if path.exists() else set()
+    if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {"identity.json", "engine"}:
+        return True
+    if (path / "node-1" / "identity.json").exists():
+        raise DirectoryError("it belongs to `ringhold dev`: start that, and connect with Client()")
+    if unrelated := [name for name in names if not name.startswith(".") and name != "lost+found"]:
+        raise DirectoryError(f"it contains other files, such as {min(unrelated)!r}: use a new or empty directory")
+    return False
+
+
+_DIRECTORIES: dict[Path, OpenDirectory] = {}
+
+
+def directory_at(path: Path) -> OpenDirectory:
+    return _DIRECTORIES.setdefault(path, OpenDirectory(path))
+
+
+def _disown_all() -> None:
+    for directory in _DIRECTORIES.values():
+        directory.disown()
+
+
+class _DetachAtExit:
+    """Waits for unused nodes, so that `python app.py && cp -r data backup` copies files that no longer change.
+
+    An ordinary exit function would run before those that the application has registered earlier, which may still
+    write. `atexit` drops its arguments only after it has called all functions. Without this, nodes stop a moment later.
+    """
+
+    def __del__(self) -> None:
+        for directory in list(_DIRECTORIES.values()):
+            with directory.mutex:
+                directory.detach()
+
+
+os.register_at_fork(after_in_child=_disown_all)
+atexit.register(lambda _: None, _DetachAtExit())

@@ -1,0 +1,62 @@
+"""Checks a request to open a local directory. Unlike the rest of the package, this module also loads on Windows."""
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable
+from math import inf
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from .... import __version__
+from ...errors import InvalidRequest, Reason
+from ..arguments import Duration, check_seconds
+from ..host.installation import has_nodes
+from ..host.interpreter import NEEDS_POSIX
+from ..host.system import IS_POSIX
+
+if TYPE_CHECKING:
+    from .directories import DirectoryLease
+
+
+def lease_directory(
+    given: str | os.PathLike[str], *, keep_alive: Duration | None = None, create: bool = True, upgrade: bool = True
+) -> "DirectoryLease":
+    """Returns when the directory's node serves. Raises RuntimeError.
+
+    With `upgrade`, a node that this lease starts raises the directory to its own feature level.
+    """
+    if not has_nodes():
+        remedy = f"uninstall it, and run `pip install .` in a clone of Ringhold {__version__}"
+        raise ModuleNotFoundError(f"ringhold-client has no nodes and commands: {remedy}", name="ringhold.node")
+    if not IS_POSIX:
+        raise RuntimeError(NEEDS_POSIX)
+    if not os.fspath(given):
+        raise ValueError("the path of the directory is empty")
+    keep_alive_s = None if keep_alive is None else check_seconds("keep_alive", keep_alive)
+    if keep_alive_s is not None and not 0 <= keep_alive_s < inf:
+        raise InvalidRequest(
+            Reason.ARGUMENT_INVALID, f"keep_alive is {keep_alive_s} s, it must be finite and at least 0"
+        )
+    from .directories import DirectoryLease, directory_at, has_data
+    from .locks import DirectoryError
+
+    path = Path(given).expanduser().resolve()
+    lease = DirectoryLease(
+        directory=directory_at(path), keep_alive_s=keep_alive_s, node_arguments=["--upgrade"] if upgrade else []
+    )
+    try:
+        if not create and not has_data(path):
+            raise RuntimeError(f"there is no database in {path}")
+        lease.acquire()
+    except (DirectoryError, OSError) as error:
+        raise RuntimeError(f"can't open {path}: {error}") from None
+    return lease
+
+
+async def in_thread(function: Callable[..., None], *arguments: Any) -> None:
+    """Like `asyncio.to_thread`, but also works in an `atexit` function, where executors refuse work."""
+    if threading.main_thread().is_alive():
+        await asyncio.to_thread(function, *arguments)
+    else:
+        function(*arguments)
