@@ -303,6 +303,8 @@ class RunningNode:
             "history": in_task(leader.history),
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),
+            "observe": in_task(self.gateway.observers.serve_observe),
+            "confirm": in_task(self.gateway.observers.serve_confirm),
             "claims": at_once(self.claim_audit.lookup.serve),
             "padding": at_once(serve_padding),
             "snapshot_advice": at_once(self._snapshot_advisor.serve),

@@ -114,3 +114,6 @@ CHECKED_BATCH_IDS_LEVEL = 5
 """Every gateway rejects all of a batch's writes to a partition if the batch's id is already in use there."""
 
 # Level 6
+
+CROSS_SHARD_QUERIES_LEVEL = 6
+"""Leaders validate the queries of a transaction across shards, and replicas recognize the parts of such a one."""

@@ -16,7 +16,7 @@ class Rental:
 
 
 with Client() as client:
-    rentals = client.collection(Rental, prefix="rental/", shard_key="car", key_type=int)
+    rentals = client.collection(Rental, prefix="rental/", key_type=int)
     rentals.ensure_indexes()
 
     def save(key: int, new: Rental) -> bool:
@@ -27,7 +27,7 @@ with Client() as client:
             txn.set(key, new)
             return True
 
-        return rentals.shard(new.car).transaction(run)
+        return rentals.transaction(run)
 
     print(save(1, Rental("van", date(2026, 5, 1), date(2026, 5, 8))))  # True
     print(save(2, Rental("van", date(2026, 5, 7), date(2026, 5, 9))))  # False

@@ -16,12 +16,13 @@ import msgspec
 from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.proximity import Proximity
 from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
+from ...api._internal.wire.read_tokens import reads_in, spans_shards
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.access import Permissions
-from ...ring.feature_levels import QUERY_SHARES_LEVEL, TRANSACTIONS_LEVEL
+from ...ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, QUERY_SHARES_LEVEL, TRANSACTIONS_LEVEL
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
@@ -33,7 +34,7 @@ from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
-from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.levels import check_enabled, not_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
@@ -49,6 +50,7 @@ from .gathering import GatheringRoom
 from .leader.local_claims import LocalClaims
 from .leader.local_history import LocalHistory
 from .leader.local_query import LocalQueries
+from .leader.observers import Observers
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
@@ -68,7 +70,7 @@ from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
 from .submitter import Submitter
 from .transactions.coordinator import Coordinator
-from .transactions.plans import plan_transaction
+from .transactions.plans import plan_across_shards, plan_transaction
 from .transactions.requests import (
     check_operands_enabled,
     check_size_enabled,
@@ -76,8 +78,10 @@ from .transactions.requests import (
     fit_edits_to_level,
     operations_of,
     transact_response,
+    unlocked_conditions,
 )
 from .transactions.resolver import Resolver
+from .transactions.validation import Validation
 from .turns import Turns
 from .usage.pages import UsagePages
 from .usage.service import UsageCounts
@@ -158,6 +162,7 @@ class Gateway:
         )
         self.router = router = router_of(host)
         supervisor, factor = host.supervisor, host.timeout_factor
+        self.observers = observers_of(host, self.local_queries)
         self.coordinator = Coordinator(
             router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor
         )
@@ -297,8 +302,33 @@ class Gateway:
         check_size_enabled(count, feature_level)
         if count > SMALL_TRANSACTION_OPERATIONS_MAX or sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
             await next_slice()  # planning and proposing parse it again (P8)
-        outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)
+        keys, reads = keys_of_transaction(request), reads_in(request.when[:])
+        validation = None
+        if reads and spans_shards(reads):
+            if feature_level < CROSS_SHARD_QUERIES_LEVEL:
+                raise not_enabled(CROSS_SHARD_QUERIES_LEVEL, feature_level)
+            conditions = unlocked_conditions(request)
+            validation = Validation(
+                router=self.router,
+                observers=self.observers,
+                reads=reads,
+                conditions=conditions or (),
+                partitions=self._topology().partitions,
+                deadline=deadline,
+            )
+            if conditions is not None:
+                return await self._compare_without_log(validation, keys[0], deadline)
+        outcome, header = await self._propose_transaction(request, keys, lists, deadline, user, validation)
         return transact_response(request, outcome, header, user)
+
+    async def _compare_without_log(
+        self, validation: Validation, key: bytes, deadline: float
+    ) -> kv_pb2.TransactResponse:
+        topology = self._topology()
+        partition = partition_of(key, topology.partitions)
+        succeeded = await validation.holds()
+        home = await self.router.read(group_of_partition(partition), (), deadline)  # clients take anchors from headers
+        return kv_pb2.TransactResponse(succeeded=succeeded, header=header_of(partition, topology, home.log_time_ms))
 
     async def resolve(
         self, request: kv_pb2.ResolveRequest, deadline: float, user: Permissions | None = None
@@ -446,6 +476,7 @@ class Gateway:
         lists: Sequence[Sequence[bytes]],
         deadline: float,
         user: Permissions | None,
+        validation: Validation | None = None,
     ) -> tuple[Outcome, kv_pb2.Header]:
         """Execute encoded comparisons and branches on `keys`, with the request_id and the anchor of `request`."""
         topology, transaction = self._topology(), encode_transaction(keys[0], *lists)
@@ -458,15 +489,27 @@ class Gateway:
         if command.anchor_ms in NO_ANCHORS and request.request_id:
             await self._anchor(command, partition, deadline)
         other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
-        if other_key is None:
+        if other_key is None and validation is None:
             applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
-        if topology.feature_level < TRANSACTIONS_LEVEL:
+        if other_key is not None and topology.feature_level < TRANSACTIONS_LEVEL:
             raise cross_partition(keys[0], other_key, topology.partitions)
-        plan = plan_transaction(command, keys, lists, topology.partitions)
+        make_plan = plan_transaction if validation is None else plan_across_shards
+        plan = make_plan(command, keys, lists, topology.partitions)
         plan.prepares_home = self.local_claims.expects_claims(plan.home, transaction)
-        outcome, log_time_ms = await self.coordinator.transact(plan, deadline)
+        outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
         return outcome, header_of(partition, topology, log_time_ms)
+
+
+def observers_of(host: GatewayHost, local_queries: LocalQueries) -> Observers:
+    return Observers(
+        groups=host.groups,
+        queries=local_queries,
+        engine=host.engine,
+        topology=host.topology,
+        rng=host.rng,
+        timeout_factor=host.timeout_factor,
+    )
 
 
 def usage_counts(host: GatewayHost, router: Router, local_queries: LocalQueries) -> UsageCounts:

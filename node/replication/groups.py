@@ -5,7 +5,7 @@ Nothing here changes a group: commands go to proposals.py. See docs/internals/co
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from math import ceil
 
 from ...api.errors import Reason
@@ -19,7 +19,7 @@ from ..statemachine.records import RecordStateMachine
 from ..statemachine.skipped_versions import versions_may_return
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Engine, EngineView
+from ..storage.engine import Engine, EngineView, WriteBatch
 from ..storage.warming import Warming
 from .expiry import expiring
 from .pending import (
@@ -85,6 +85,11 @@ class Groups:
         """The groups for which `is_supported_leader` holds."""
         now = self._clock.now()
         return [group for group, replica in self._replicas.items() if replica.is_supported_leader(now)]
+
+    @property
+    def before_write(self) -> list[Callable[[WriteBatch], None]]:
+        """The callbacks that get every engine write with applied entries."""
+        return self._write_loop.before_write
 
     def state_machine(self, group: int) -> StateMachine:
         return self._state_machines[group]

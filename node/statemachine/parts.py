@@ -38,6 +38,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     anchor_ms: int
     owner: bytes | None
     home: int
+    is_ordered_early: bool
     attempt_anchor_ms: int
     gateway: str
     catalog_stamp: int
@@ -50,6 +51,13 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def attempt(self) -> bytes:
         return self.id[:ATTEMPT_BYTES]
+
+    def may_precede(self, group: int) -> bool:
+        """Whether its transaction may already have a place in the serial order. `group` holds the part.
+
+        A part in its own home is undecided, which rules that out unless the transaction queries across shards.
+        """
+        return self.home != group or self.is_ordered_early
 
 
 class Parts:
@@ -126,6 +134,7 @@ class Parts:
             anchor_ms=command.anchor_ms,
             owner=command.owner,
             home=prepare.home,
+            is_ordered_early=prepare.is_ordered_early,
             attempt_anchor_ms=prepare.attempt_anchor_ms,
             gateway=prepare.gateway,
             catalog_stamp=command.catalog_stamp,

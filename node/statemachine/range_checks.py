@@ -9,16 +9,19 @@ branch, the next attempt treats the comparison as failed.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 
-from ...api._internal.wire.read_tokens import decode_read_token, is_in_shard
+from ...api._internal.wire.read_tokens import decode_read_token, is_in_scope
 from ...api.errors import InvalidRequest
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ...ring.hashing import partition_of
 from ..storage.checksums import Damaged, verify_checksum
+from ..storage.engine import Reader
 from ..storage.keyspace import END, Bounds, escape, keys_with_prefix, row_key
 from .cost import ENTRY_WORK
 from .declared_indexes import DeclaredIndexes
@@ -46,18 +49,45 @@ PASSED_WORK = 512
 LOOKUP_WORK = 1024
 LOCK_WORK = 32
 
+DIGEST_BYTES = 16
+
 
 class RangeDigest:
     """Of the pairs of a shard in some ranges, in ascending order, and the versions of their records."""
 
     def __init__(self) -> None:
-        self._hash = blake2b(digest_size=16)
+        self._hash = blake2b(digest_size=DIGEST_BYTES)
 
     def add(self, pair: bytes, row: bytes) -> None:
         self._hash.update(len(pair).to_bytes(4, "big") + pair + row[1:9])
 
     def value(self) -> bytes:
         return self._hash.digest()
+
+
+EMPTY_DIGEST = int.from_bytes(RangeDigest().value())
+
+
+class PartitionDigests:
+    """The combined digest of ranges in several partitions. For a single partition it equals the RangeDigest."""
+
+    def __init__(self, partitions: int) -> None:
+        self._partitions = partitions
+        self._digests: defaultdict[int, RangeDigest] = defaultdict(RangeDigest)
+
+    def add(self, key: bytes, pair: bytes, row: bytes) -> None:
+        self._digests[partition_of(key, self._partitions)].add(pair, row)
+
+    def value(self) -> bytes:
+        return combine_digests(each.value() for each in self._digests.values())
+
+
+def combine_digests(digests: Iterable[bytes]) -> bytes:
+    """Combines the digests of disjoint sets of partitions. Neither their grouping nor empty ones affect the result."""
+    combined = EMPTY_DIGEST
+    for each in digests:
+        combined ^= int.from_bytes(each) ^ EMPTY_DIGEST
+    return combined.to_bytes(DIGEST_BYTES)
 
 
 def ranges_in(read: ReadRanges) -> list[Bounds]:
@@ -76,6 +106,24 @@ def is_in_ranges(pair: bytes, ranges: Sequence[Bounds]) -> bool:
         return False
     end = ranges[started - 1].end
     return not end or pair < end
+
+
+def can_be_read(read: ReadRanges, indexes: DeclaredIndexes, reader: Reader | StagedBatch) -> bool:
+    """Only a ready index has all entries. The prefixes are those for which the user's permissions were checked."""
+    if not read.index:
+        return all(map(keys_with_prefix(read.prefix).includes, ranges_in(read)))
+    outline = indexes.outline(reader)
+    if outline.ready_ids.get(read.index) != read.index_id:
+        return False
+    return outline.definitions[outline.declared[read.index]].prefix == read.index_prefix
+
+
+def writes_by_key(operations: Iterable[Operation]) -> dict[bytes, list[Operation]]:
+    writes: dict[bytes, list[Operation]] = {}
+    for kind, key, rest in operations:
+        if kind in WRITING_KINDS:
+            writes.setdefault(key, []).append((kind, key, rest))
+    return writes
 
 
 def prepared_entries(writes: Sequence[Operation]) -> list[bytes] | None:
@@ -146,28 +194,17 @@ class RangeChecks:
             except InvalidRequest:  # only a faulty node sends that (P11)
                 yield False
                 return
-            yield self._can_be_read(read, comparing.staged)
+            yield bool(read.hash_tag) and can_be_read(read, self._indexes, comparing.staged)
             yield from self._check_prepared_writes(read, comparing)
             digest = RangeDigest()
             for bounds in ranges_in(read):
                 yield from self._add_range(read, bounds, digest, comparing)
             yield digest.value() == read.digest
 
-    def _can_be_read(self, read: ReadRanges, staged: StagedBatch) -> bool:
-        """Only a ready index has all entries. The prefixes are those for which the user's rights were checked."""
-        if not read.index:
-            return all(map(keys_with_prefix(read.prefix).includes, ranges_in(read)))
-        outline = self._indexes.outline(staged)
-        if outline.ready_ids.get(read.index) != read.index_id:
-            return False
-        return outline.definitions[outline.declared[read.index]].prefix == read.index_prefix
-
     def _unfinished_writers(self, key: bytes) -> list[bytes]:
-        """The parts that write a key, and that another home may have committed already.
-
-        A part whose home is this partition is not decided yet, so it comes after this command.
-        """
-        return [each for each in self._parts.locks.writers([key]) if self._parts.prepared[each].home != self._group]
+        """The parts that write a key, and that may come before this command in the serial order."""
+        parts = self._parts
+        return [each for each in parts.locks.writers([key]) if parts.prepared[each].may_precede(self._group)]
 
     def _may_change(self, examined_key: bytes) -> bool:
         return examined_key in self._parts.locks.holders and bool(self._unfinished_writers(examined_key))
@@ -180,7 +217,7 @@ class RangeChecks:
         holders, ranges = self._parts.locks.holders, ranges_in(read)
         comparing.staged.cost.work += len(holders) * LOCK_WORK
         prefix, tag = read.prefix, read.hash_tag
-        keys = [name for name in holders if isinstance(name, bytes) and is_in_shard(name, prefix, tag)]
+        keys = [name for name in holders if isinstance(name, bytes) and is_in_scope(name, prefix, tag)]
         if keys and not read.index:
             lowest, highest = (ranges[0].start, ranges[-1].end) if ranges else (b"", b"")
             keys = [key for key in keys if lowest <= key and (not highest or key < highest)]
@@ -211,10 +248,7 @@ class RangeChecks:
         if part_id not in comparing.prepared_writes:
             operations = self._parts.command_of(self._parts.prepared[part_id], comparing.staged).operations
             comparing.staged.cost.work += len(operations) * LOOKUP_WORK
-            writes = comparing.prepared_writes[part_id] = {}
-            for kind, key, rest in operations:
-                if kind in WRITING_KINDS:
-                    writes.setdefault(key, []).append((kind, key, rest))
+            comparing.prepared_writes[part_id] = writes_by_key(operations)
         return comparing.prepared_writes[part_id]
 
     def _add_range(self, read: ReadRanges, bounds: Bounds, digest: RangeDigest, comparing: Comparing) -> Iterator[bool]:
@@ -234,7 +268,7 @@ class RangeChecks:
                 comparing.passed += 1
                 comparing.passed_bytes += len(stored)
                 comparing.staged.cost.work += PASSED_WORK + len(stored)
-                if is_in_shard(key, prefix, tag):
+                if is_in_scope(key, prefix, tag):
                     if comparing.command.has_precise_conflicts and self._may_change(key):
                         yield False
                     row = verify_checksum(self._stored_row(key, comparing) if source.index else stored)

@@ -1,4 +1,4 @@
-"""A transaction whose function queries a shard. It may overlap with any other write."""
+"""A transaction whose function queries one shard or all. It may overlap with any other write."""
 
 import json
 from dataclasses import dataclass
@@ -11,13 +11,13 @@ from .record_calls import Delete, Set
 from .reference import Model
 from .worlds import Palette, World
 
-SHARDS = ((b"r/{a}", None), (b"r/{a}", None), (b"r/{b}", None), (b"r/", b"a"), (b"", b"a"))
+SCOPES = ((b"r/", None), (b"", None), (b"r/{a}", None), (b"r/{b}", None), (b"r/", b"a"), (b"", b"a"))
 """Prefixes, each with a hash tag."""
 
 
 @dataclass(frozen=True, repr=False)
 class Tally(Call):
-    """Sets or deletes `written`, and then stores under `target` how many records of the shard match."""
+    """Sets or deletes `written`, and then stores under `target` how many records match."""
 
     seconds_max = 5.0  # it pauses after conflicts
 
@@ -34,7 +34,7 @@ class Tally(Call):
         wanted = dice.choice([{}, dice.choice(INDEXED_CONDITIONS), filters.draw_filter(dice)])
         written, target = dice.sample(palette.keys, 2)
         value = palette.value() if dice.chance(0.8) else None
-        return cls(json.dumps(wanted), *dice.choice(SHARDS), written, value, target)
+        return cls(json.dumps(wanted), *dice.choice(SCOPES), written, value, target)
 
     async def send(self, session: Session) -> Any:
         async def tally(transaction: Any) -> list[tuple[bytes, bytes]]:
@@ -42,7 +42,7 @@ class Tally(Call):
                 transaction.delete(self.written)
             else:
                 transaction.set(self.written, self.value)
-            matches = transaction.query(self.filter, prefix=self.prefix, hash_tag=self.hash_tag)
+            matches = transaction.query(self.filter, prefix=self.prefix, hash_tag=self.hash_tag, allow_scan=True)
             found = sorted([(each.key, each.value) async for each in matches])
             transaction.set(self.target, b"%d" % len(found))
             return found

@@ -1,7 +1,7 @@
 """A function without writes is validated by reading again, wherever that is safe."""
 
 import pytest
-from model.cluster import client_of
+from model.cluster import client_of, replaced
 from simulation.workloads.transaction_scenario import before_steps
 from support.rivals import as_rival
 from support.virtual_time import virtual_time
@@ -77,3 +77,29 @@ async def test_a_record_that_is_restored_twice_is_not_seen_together_with_its_suc
             return bool(old), await txn.exists("new")
 
         assert await client.transaction(holders) == (False, True)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_writers_cannot_starve_a_function_whose_records_fit_into_an_atomic_read():
+    async with client_of(1) as client:
+        await client.batch([Set(key, bytes(100_000)) for key in "abc"])
+        runs = []
+
+        async def report(txn):
+            runs.append(await txn.get_many([*"abcd"]))
+            with as_rival():
+                await client.increment("d")
+
+        await client.transaction(report)
+        assert len(runs) == 2
+
+
+@pytest.mark.long
+@virtual_time
+async def test_records_beyond_an_atomic_read_are_still_validated_where_rereading_is_unsafe():
+    async with client_of(1) as client:
+        await client.batch([Set(key, bytes(1_000)) for key in "abc"])
+        await sender_of(client).bulk_read(PrepareRestoreRequest(revisions=[100], restore_id=bytes(16)), None)
+        with replaced("READ_BYTES_MAX", 2_000):
+            assert all(await client.transaction(lambda txn: txn.get_many([*"abc"])))

@@ -303,10 +303,6 @@ async def test_what_a_commit_could_not_compare_is_refused_with_its_remedy():
         attic = bookings.shard(ATTIC)
         await fill(bookings, range(1, 31))
 
-        async def two_shards(txn):
-            await txn.query().count()
-            txn.of(bookings.shard(NEIGHBOR)).query()
-
         async def two_ranges(txn):
             for start in (10, 11):
                 await txn.query({"room": ATTIC, "end": {"$gt": start}}).count()
@@ -314,10 +310,6 @@ async def test_what_a_commit_could_not_compare_is_refused_with_its_remedy():
         async def lazy(txn):
             return txn.query()
 
-        with pytest.raises(InvalidRequest, match=r"within one shard: .* shard_key .* hash_tag"):
-            await bookings.transaction(lambda txn: txn.query({"end": 1}).count())
-        with pytest.raises(InvalidRequest, match="within one shard, and these have the hash tags"):
-            await attic.transaction(two_shards)
         with pytest.raises(ValueError, match="the transaction has ended"):
             await anext(await attic.transaction(lazy))
         with replaced("EXAMINED_MAX", 25):

@@ -10,6 +10,7 @@ from support.virtual_time import virtual_time
 from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+from ringhold.node.gateway.leader import observers
 from ringhold.node.gateway.transactions.requests import ranges_operation
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.statemachine import range_checks
@@ -17,7 +18,6 @@ from ringhold.node.statemachine.levels import check_enabled
 from ringhold.ring.access import Permissions, Right
 
 PREFIX = b"t/{ann}/"
-ANN = Permissions("ann", {Right.READ: (PREFIX,), Right.QUERY: (b"n",)})
 
 
 def query(prefix=PREFIX, **options):
@@ -48,31 +48,37 @@ async def node_with_records(made, count=3):
     return node
 
 
+@pytest.mark.parametrize("prefix", [PREFIX, b"t/{an"], ids=["one shard", "across shards"])
 @virtual_time
-async def test_a_token_tells_a_user_nothing_of_the_keys_of_others():
+async def test_a_token_tells_a_user_nothing_of_the_keys_of_others(prefix):
     """Neither one that the user is given, nor one that the user makes."""
     check = METHODS[f"{KV}/Transact"].check
+    ann = Permissions("ann", {Right.READ: (prefix,), Right.QUERY: (b"n",)})
     async with cluster(1) as made:
         node = await node_with_records(made)
-        own = (await node.gateway.query(query(), soon(node), ANN)).read_token
-        by_index = (await node.gateway.query(query(), soon(node))).read_token
+        await node.gateway.mutate(kv_pb2.SetRequest(key=b"t/hidden", value=b'{"n": 1}'), soon(node))
+        page = await node.gateway.query(query(prefix), soon(node), ann)
+        assert b"hidden" not in page.SerializeToString()
+        own = page.read_token
+        by_index = (await node.gateway.query(query(prefix), soon(node))).read_token
         assert [decode_read_token(each).index for each in (own, by_index)] == ["", "n"]
-        for denied in (by_index, altered(own, prefix=b"t/"), altered(by_index, index="other", index_prefix=PREFIX)):
+        for denied in (by_index, altered(own, prefix=b"t/"), altered(by_index, index="other", index_prefix=prefix)):
             with pytest.raises(AccessDenied):
-                check(ANN, comparing(denied))
-        allowed = {own: True, altered(own, edges=[b"t/", b""]): False, altered(by_index, index_prefix=PREFIX): False}
+                check(ann, comparing(denied))
+        allowed = {own: True, altered(own, edges=[b"t/", b""]): False, altered(by_index, index_prefix=prefix): False}
         for token, holds in allowed.items():
-            check(ANN, comparing(token))
-            assert (await node.gateway.transact(comparing(token), soon(node), ANN)).succeeded == holds
+            check(ann, comparing(token))
+            assert (await node.gateway.transact(comparing(token), soon(node), ann)).succeeded == holds
 
 
+@pytest.mark.parametrize(("prefix", "module"), [(PREFIX, range_checks), (b"t/", observers)])
 @virtual_time
-async def test_replicas_compare_no_more_than_their_limit_whatever_a_token_says(monkeypatch):
+async def test_nodes_compare_no_more_than_their_limit_whatever_a_token_says(prefix, module, monkeypatch):
     async with cluster(1) as made:
         node = await node_with_records(made, 8)
-        token = altered((await node.gateway.query(query(), soon(node))).read_token, examined=1)
+        token = altered((await node.gateway.query(query(prefix), soon(node))).read_token, examined=1)
         assert (await node.gateway.transact(comparing(token), soon(node))).succeeded
-        monkeypatch.setattr(range_checks, "PASSED_MAX", 5)
+        monkeypatch.setattr(module, "PASSED_MAX", 5)
         assert not (await node.gateway.transact(comparing(token), soon(node))).succeeded
 
 
@@ -83,7 +89,6 @@ async def test_invalid_queries_and_tokens_are_refused():
         page = await node.gateway.query(query(fields=["m"], order_by=["-n"], limit=1), soon(node))
         assert [(each.key, each.value) for each in page.records] == [(PREFIX + b"2", b'{"m":1}')]
         for request in (
-            query(b"t/"),
             query(page_token=b"x"),
             query(offset=1),
             query(consistency=kv_pb2.CONSISTENCY_STALE),
@@ -99,7 +104,6 @@ async def test_invalid_queries_and_tokens_are_refused():
             (comparing(b""), "CONDITION_INVALID"),
             (comparing(token[:-1]), "CONDITION_INVALID"),
             (kv_pb2.TransactRequest(when=[{"key": b"k", "read_token": token}]), "CONDITION_INVALID"),
-            (comparing(token, altered(token, hash_tag=b"bob")), "TRANSACTION_INVALID"),
             (comparing(token, altered(token, examined=5_000)), "TRANSACTION_INVALID"),
         ):
             with pytest.raises(InvalidRequest) as refused:

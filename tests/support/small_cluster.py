@@ -189,6 +189,8 @@ class SmallCluster:
             "query": in_task(gateway.leader.query),
             "history": in_task(gateway.leader.history),
             "attempts": at_once(gateway.coordinator.serve_attempts),
+            "observe": in_task(gateway.observers.serve_observe),
+            "confirm": in_task(gateway.observers.serve_confirm),
             "relay": in_task(gateway.router.relay),
             "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
         }

@@ -76,12 +76,12 @@ def written_and_read_keys(operations: Iterable[kv_pb2.Operation]) -> tuple[list[
 def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
     """All keys, those of mutations first. The first one stands for the transaction, in its InDoubt and in Resolve.
 
-    With read tokens it is of their shard, because only the home can compare ranges. Raises InvalidRequest.
+    If all read tokens have one shard, it is in that shard, whose replicas compare them. Raises InvalidRequest.
     """
     changed, read = written_and_read_keys(request.then[:] + request.otherwise[:])
     comparisons = request.when[:]
     if any(each.HasField("read_token") for each in comparisons):
-        from .read_tokens import with_shard_first  # most programs start faster without it
+        from .read_tokens import with_home_first  # most programs start faster without it
 
-        return with_shard_first(changed + read, comparisons)
+        return with_home_first(changed + read, comparisons)
     return changed + read + [comparison.key for comparison in comparisons]

@@ -29,6 +29,7 @@ from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
 from ..._internal.program_warnings import warn_program
+from ..._internal.wire.hash_tags import tag_of
 from ...errors import (
     AccessDenied,
     ConditionNotMet,
@@ -132,7 +133,7 @@ from .queries import AsyncQuery
 from .run import Result, read_and_write
 from .sampler import Scope
 from .sender import sender_of
-from .transaction_queries import ShardSelection
+from .transaction_queries import TransactionSelection
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -321,22 +322,25 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=edits.get("add"), edits=edits)
         return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
-    def _in_shard(
+    def _transaction_selection(
         self,
         filter: Filter | None,
         order_by: OrderBy | None,
         prefix: Text,
         hash_tag: Text | None,
+        allow_scan: bool,
         timeout: Duration | None,
-    ) -> ShardSelection:
+    ) -> TransactionSelection:
         """Returns a query of a transaction in the terms of the nodes."""
         if prefix not in ("", b""):
             raise InvalidRequest(Reason.QUERY_INVALID, "the query of a collection takes no prefix: use shard(value)")
         if hash_tag is not None:
             self._keys.hash_tag(hash_tag, ())  # refuses one beside a shard key
-        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
+        may_scan = allow_scan or tag_of(criteria_of(None, self._keys.indexed_prefix, hash_tag)) is not None
+        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by, may_scan=may_scan)
         stored, wanted = selection.criteria(), selection.filter
-        request = query_request(criteria_of(stored["filter"], stored["prefix"], hash_tag), stored["order_by"], None)
+        criteria = criteria_of(stored["filter"], stored["prefix"], hash_tag, may_scan)
+        request = query_request(criteria, stored["order_by"], None)
 
         def in_order(order: ModelOrder, record: Record) -> Record[Model, Key]:
             found = self.decoded(record)
@@ -344,7 +348,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             order.check_next(found.value, record.key)
             return found
 
-        return ShardSelection(
+        return TransactionSelection(
             diagnostics=AsyncDiagnostics(self.client).selecting(Scope(), wire.CheckedFilter()),
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),

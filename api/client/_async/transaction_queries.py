@@ -11,7 +11,7 @@ from ..._internal.documents.json_forms import token_text
 from ..._internal.program_warnings import warn_program
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest, QueryResponse
 from .._core.outside_calls import running
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
@@ -29,7 +29,7 @@ CANDIDATES_FACTOR = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShardSelection:
+class TransactionSelection:
     """A query in the terms of the nodes, as a view or a collection has put it.
 
     `converter` makes the function that converts the records of one answer. Those that fail `may_match` are left out.
@@ -53,7 +53,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         self,
         *,
         sender: AsyncSender,
-        selection: ShardSelection,
+        selection: TransactionSelection,
         limit: int | None,
         reads: ReadSet,
         timeout: Duration | None,
@@ -68,7 +68,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         self._timeout = timeout
         self._fetched: deque[Record] | None = None
         self._convert = selection.converter()
-        reads.check_shard(self._tag)
+        reads.check_open()
 
     def __bool__(self) -> bool:
         raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")
@@ -100,8 +100,8 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
             convert = self._selection.converter
             return len([convert()(each) for each in await self._records(request, None)])
         request.count_only = True
-        page = await self._page(request, self._reads.writes_in(request.criteria.prefix, self._tag))
-        self._reads.add_query(page.read_token, ())
+        criteria, page = await self._page(request, self._reads.writes_in(request.criteria.prefix, self._tag))
+        self._reads.add_query(criteria, page, ())
         return page.count
 
     async def _records(self, query: QueryRequest, limit: int | None) -> list[Record]:
@@ -113,32 +113,34 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         asked = limit
         while True:
             request.limit = limit_to_send(asked)
-            page = await self._page(request, writes)
+            criteria, page = await self._page(request, writes)
             candidates = [found_record(each, False, None) for each in page.records]
             records = candidates if may_match is None else list(filter(may_match, candidates))
             if limit is None or len(records) >= limit or len(candidates) != request.limit or not request.limit:
                 break
             asked = CANDIDATES_FACTOR * request.limit
         del records[len(records) if limit is None else limit :]
-        self._reads.add_query(page.read_token, [each for each in records if each.version])
+        self._reads.add_query(criteria, page, [each for each in records if each.version])
         return [each if each.version else self._reads.record_after(each.key, writes) or each for each in records]
 
-    async def _page(self, query: QueryRequest, writes: Writes) -> QueryResponse:
+    async def _page(self, query: QueryRequest, writes: Writes) -> tuple[Criteria, QueryResponse]:
+        """Returns the response, and the criteria as they were sent: a collection may rewrite the filter."""
         self._reads.check_open()
         request = copy(query)
         for key, write in writes.items():
             request.own_writes.add(key=key, value=write.value if isinstance(write, Set) else None)
         through = self._selection.through
         with running(None):  # a collection may look at its first and last keys
-            page: QueryResponse = await (
+            criteria, page = await (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
         await self._selection.diagnostics.relay(page.warnings, request.order_by)
         await self._selection.diagnostics.after_result(page.records or page.count)
-        return page
+        return criteria, page
 
     async def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:
-        return accept(await self._sender.run(self._sender.core.guarded_query(request, self._timeout)))
+        page = await self._sender.run(self._sender.core.guarded_query(request, self._timeout))
+        return copy(request.criteria), accept(page)
 
 
 async def records_and_token(sender: AsyncSender, query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:

@@ -10,7 +10,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
 from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
-from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
+from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
 from ...errors import (
     TRANSIENT_ERRORS,
@@ -18,7 +18,6 @@ from ...errors import (
     KeyNotFound,
     Reason,
     TransactionConflict,
-    format_key,
 )
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
@@ -44,7 +43,7 @@ from ..operations import (
 from ..results import Key, Record
 from .read_validation import validate_reads
 from .sender import sender_of
-from .transaction_queries import AsyncTransactionQuery, ShardSelection
+from .transaction_queries import AsyncTransactionQuery, TransactionSelection
 from .unawaited_writes import check_writes_ended, note_awaited_writes
 
 if TYPE_CHECKING:
@@ -75,9 +74,16 @@ class AsyncKeySpace(Protocol[Decoded, Key]):
 
     def _patched(self, record: Record, changes: Any, edits: Any) -> bytes: ...
 
-    def _in_shard(
-        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any, /
-    ) -> ShardSelection: ...
+    def _transaction_selection(
+        self,
+        filter: Filter | None,
+        order_by: OrderBy | None,
+        prefix: Text,
+        hash_tag: Text | None,
+        allow_scan: bool,
+        timeout: Any,
+        /,
+    ) -> TransactionSelection: ...
 
 
 class AsyncTransactionScope(Generic[Decoded, Key]):
@@ -136,19 +142,20 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         limit: int | None = None,
         prefix: Text = b"",
         hash_tag: Text | None = None,
+        allow_scan: bool = False,
     ) -> AsyncTransactionQuery[Record[Decoded, Key]]:
-        """Returns the records in one shard that match `filter`, including this transaction's own writes.
+        """Returns the records that match `filter`, including this transaction's own writes.
 
         The function runs again if the result changes before the commit, including when a new record starts to match.
-        See `AsyncClient.query` for `order_by` and `limit`.
+        See `AsyncClient.query` for the arguments. A query within one shard never needs `allow_scan`.
 
-        In a collection, select the shard with `shard` or with an equality filter on the shard key. Elsewhere, pass
-        `hash_tag`, or a `prefix` that contains a complete hash tag.
+        The commit is cheaper if all queries stay within the same shard. Otherwise it needs feature level 6.
 
-        All queries in a run must use the same shard and examine at most 5,000 records in total, or they raise
-        InvalidRequest. They are also limited to examining 8 MiB in total, and to returning 3 MiB each.
+        The queries in a run can examine at most 5,000 records and 8 MiB in total, and return 3 MiB each. Beyond that,
+        they raise InvalidRequest.
         """
-        selection = self._space._in_shard(filter, order_by, prefix, hash_tag, self._timeout)
+        may_scan = check_bool("allow_scan", allow_scan) or filter in (None, {}, "{}")
+        selection = self._space._transaction_selection(filter, order_by, prefix, hash_tag, may_scan, self._timeout)
         return AsyncTransactionQuery(
             sender=sender_of(self._space.client),
             selection=selection,
@@ -311,8 +318,8 @@ async def run_transaction(
                 await asyncio.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
     finally:
         await turn.close()
-    read = reads.depended_on
-    keys = ", ".join(map(format_key, read[:KEYS_SHOWN_MAX])) + ", …" * (len(read) > KEYS_SHOWN_MAX)
+    read = reads.describe()
+    keys = ", ".join(read[:KEYS_SHOWN_MAX]) + ", …" * (len(read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
         f"the transaction did not commit: in each of its {runs} runs within {timeout_s:g} s, "

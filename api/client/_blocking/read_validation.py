@@ -29,25 +29,40 @@ def validate_reads(client: Reader, reads: ReadSet, timeout: Duration | None) -> 
     """Returns None if the reads are consistent. Otherwise returns a snapshot for the next run, which may be empty."""
     if reads.is_of_one_instant:
         return None
+    # If all keys need a transaction anyway, an atomic read validates them and also provides the next snapshot.
+    is_checked_first = reads.can_be_reread or reads.has_queries
     try:
-        # If all keys need a transaction anyway, the atomic read below also provides the next snapshot.
-        if reads.can_be_reread or not reads.can_be_fetched:
-            compared, reread = reads.split_for_validation()
-            # The order matters: the moment of the comparison must lie between the two reads of every other record.
-            have_held = hold_together(client, reads, compared, timeout)
-            if have_held and are_unchanged(client, reads, reread, timeout):
-                return None
-        if not reads.can_be_fetched:
+        if is_checked_first and are_consistent(client, reads, timeout):
+            return None
+        if reads.has_queries:
             return {}
-        records = client.get_many(reads.read, atomic=True, timeout=timeout)
+        if (snapshot := read_snapshot(client, reads, timeout)) is not None:
+            return None if reads.agrees_with(snapshot) else snapshot
+        return None if not is_checked_first and are_consistent(client, reads, timeout) else {}
     except InDoubt as error:
         raise without_doubt(error) from error
     except InvalidRequest as error:
         if error.reason != Reason.ANSWER_TOO_LARGE:  # then the records have grown
             raise
         return {}
-    snapshot = dict(zip(reads.read, records, strict=True))
-    return None if reads.agrees_with(snapshot) else snapshot
+
+
+def are_consistent(client: Reader, reads: ReadSet, timeout: Duration | None) -> bool:
+    compared, reread = reads.split_for_validation()
+    # The order matters: the moment of the comparison must lie between the two reads of every other record.
+    have_held = hold_together(client, reads, compared, timeout)
+    return have_held and are_unchanged(client, reads, reread, timeout)
+
+
+def read_snapshot(client: Reader, reads: ReadSet, timeout: Duration | None) -> Records | None:
+    """Reads all keys atomically. Returns None if the records are too large for that."""
+    try:
+        records = client.get_many(reads.read, atomic=True, timeout=timeout)
+    except InvalidRequest as error:
+        if error.reason != Reason.ANSWER_TOO_LARGE:
+            raise
+        return None
+    return dict(zip(reads.read, records, strict=True))
 
 
 def hold_together(client: Reader, reads: ReadSet, keys: Sequence[bytes], timeout: Duration | None) -> bool:

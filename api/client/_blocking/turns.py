@@ -49,7 +49,8 @@ class Turn:
     def wait_before_commit(self, reads: ReadSet, run: int) -> bool:
         """Waits for the known rivals of a run. Returns whether there were any, so that what it has read is outdated."""
         changed = reads.changed.intersection(reads.depended_on)
-        if run == 1 and self._wait_in_client(changed):
+        # Only the leaders know whether a write is in the ranges of a filter, so such runs first try to commit.
+        if run == 1 and self._wait_in_client(changed - reads.filter_keys):
             return True
         if self._ticket.addresses or not self._ticket.has_rivals(changed):
             return False
@@ -59,6 +60,7 @@ class Turn:
         """Waits for the turn of a run that has lost. Returns False if the next run has to compete without one."""
         if self._ticket.has_turn:
             self._losses_in_turn += 1
+            reads.widen_turn()
         if self._losses_in_turn < LOSSES_IN_TURN_MAX:
             self._run(self._ticket.take(reads.depended_on, sorted(reads.changed), self._ticket_deadline))
             if self._ticket.has_turn:

@@ -70,7 +70,7 @@ if TYPE_CHECKING:
     from .client import Client
     from .collection import Collection
     from .query_actions import StoredActions
-    from .transaction_queries import ShardSelection
+    from .transaction_queries import TransactionSelection
     from .transactions import TransactionScope
 
 Other = TypeVar("Other")
@@ -204,17 +204,23 @@ class View(Generic[Decoded]):
         Diagnostics(self.client).before_patch_of(record, patch)
         return patched_value(record.value, patch)
 
-    def _in_shard(
-        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any
-    ) -> "ShardSelection":
+    def _transaction_selection(
+        self,
+        filter: Filter | None,
+        order_by: OrderBy | None,
+        prefix: Text,
+        hash_tag: Text | None,
+        allow_scan: bool,
+        timeout: Any,
+    ) -> "TransactionSelection":
         """Returns a query of a transaction in the terms of the nodes."""
         from .._core.query_pages import criteria_of, query_request
-        from .transaction_queries import ShardSelection
+        from .transaction_queries import TransactionSelection
 
         self._check_filter(RangeOptions(filter=filter))
-        request = query_request(criteria_of(filter, self.key(prefix), hash_tag), order_by, None)
+        request = query_request(criteria_of(filter, self.key(prefix), hash_tag, allow_scan), order_by, None)
         diagnostics = diagnostics_of(self.client, request.criteria, timeout)
-        return ShardSelection(request=request, converter=lambda: self.decoded, diagnostics=diagnostics)
+        return TransactionSelection(request=request, converter=lambda: self.decoded, diagnostics=diagnostics)
 
     @overload
     def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...

@@ -4,14 +4,14 @@ from copy import copy
 from typing import Any
 
 from ....ring.feature_levels import READ_TOKENS_LEVEL
-from ..._internal.wire.read_tokens import key_of_shard, tag_of_shard
+from ..._internal.wire.read_tokens import key_of_query
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .calls import CallContext, Effect, Fail, Finish, ReadCall
 
 
 class GuardedQueryCall(ReadCall[QueryResponse]):
-    """It goes to the leader of the shard, which also has the queue of its turns. Raises InvalidRequest."""
+    """It goes to the node that has the queue of its turns. For a query in one shard, that is the shard's leader."""
 
     lane = "queries"
 
@@ -19,13 +19,13 @@ class GuardedQueryCall(ReadCall[QueryResponse]):
         request = copy(query)
         request.with_read_token = True
         request.ClearField("stored_format")
-        self._shard_key = key_of_shard(request.criteria.prefix, tag_of_shard(request.criteria))
-        super().__init__(context, self._shard_key, timeout_s, request, lambda response: response)
+        self._turn_key = key_of_query(request.criteria)
+        super().__init__(context, self._turn_key, timeout_s, request, lambda response: response)
 
     def _handle_response(self, response: Any, _now: float) -> Effect[QueryResponse]:
         if not response.read_token:  # an earlier release ignores the wish for it
             message = f"a query of a transaction needs feature level {READ_TOKENS_LEVEL}: upgrade all nodes"
             return Fail(error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(READ_TOKENS_LEVEL)}))
         self._context.routing.observe_epoch(response.topology_epoch)
-        self._context.queued_keys.observe(self._shard_key, response.last_ticket)
+        self._context.queued_keys.observe(self._turn_key, response.last_ticket)
         return Finish(response)

@@ -7,7 +7,7 @@ docs/guide/transactions.md.
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from itertools import starmap
+from itertools import islice
 from types import CoroutineType
 from typing import Any, TypeAlias
 
@@ -15,15 +15,22 @@ from ....ring.feature_levels import REREAD_VALIDATION_LEVEL
 from ..._internal.arguments import check_seconds
 from ..._internal.wire.read_tokens import (
     check_reads_together,
-    check_same_shard,
     decode_read_token,
     encode_read_token,
-    is_in_shard,
-    key_of_shard,
+    is_in_scope,
+    key_of_query,
+    spans_shards,
+    tag_of_shard,
 )
-from ..._internal.wire.transactions import check_operation_counts, is_size_enabled, size_not_enabled
-from ...limits import KIB
+from ..._internal.wire.transactions import (
+    TRANSACTION_READS_MAX,
+    check_operation_counts,
+    is_size_enabled,
+    size_not_enabled,
+)
+from ...errors import format_key
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
+from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryResponse
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
 from .routing import Routing
@@ -33,8 +40,7 @@ Records: TypeAlias = Mapping[bytes, Record | None]
 """By their keys. None stands for a key without a record."""
 Writes: TypeAlias = Mapping[bytes, Set[bytes] | Delete]
 
-FETCHED_BYTES_MAX = 256 * KIB
-"""Larger records are not fetched by a transaction, whose outcome would store them."""
+FILTER_SHOWN_MAX = 200
 
 
 class ReadSet:
@@ -55,6 +61,10 @@ class ReadSet:
         self._key_locks: dict[bytes, threading.RLock] = {}
         self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
         """By their ranges and digests, so that a repeated query counts once."""
+        self._criteria: dict[bytes, Criteria] = {}
+        """Those of the queries, by the key on which they take turns."""
+        self._examined: dict[bytes, None] = {}
+        """Some of the keys that the queries have examined."""
         self._found: dict[bytes, Record] = {}
         """The results of the queries, whose tokens cover their versions."""
         self._snapshot = snapshot
@@ -90,39 +100,58 @@ class ReadSet:
             self._check_room(reads=key not in self.read)
             self.read.setdefault(key, record)
 
-    def check_shard(self, hash_tag: bytes) -> None:
-        """Raises InvalidRequest if the run has queried another one."""
-        self.check_open()
-        with self.lock:
-            for each in self._queries.values():
-                check_same_shard(each.hash_tag, hash_tag)
-
-    def add_query(self, read_token: bytes, records: Iterable[Record]) -> None:
+    def add_query(self, criteria: Criteria, page: QueryResponse, records: Iterable[Record]) -> None:
         """Raises InvalidRequest if the commit could not compare all queries."""
-        read = decode_read_token(read_token)
+        read = decode_read_token(page.read_token)
         identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
         with self.lock:
             self._check_room(reads=identity not in self._queries)
             check_reads_together([*(self._queries | {identity: read}).values()])
             self._queries[identity] = read
+            self._criteria[key_of_query(criteria)] = criteria
+            self._examined.update(dict.fromkeys(page.examined_keys))
             for each in records:
                 self._found.setdefault(each.key, each)
 
     def writes_in(self, prefix: bytes, hash_tag: bytes) -> Writes:
         with self.lock:
-            return {key: write for key, write in self.writes.items() if is_in_shard(key, prefix, hash_tag)}
+            return {key: write for key, write in self.writes.items() if is_in_scope(key, prefix, hash_tag)}
 
     @property
     def depended_on(self) -> list[bytes]:
-        """The keys that were read, and one that stands for each shard that was queried. Turns are taken for them."""
-        shards = [key_of_shard(each.prefix, each.hash_tag) for each in self._queries.values()]
-        return [*dict.fromkeys([*self.read, *shards])]
+        """The keys on which the run takes turns: those that it has read, and those that stand for its queries.
+
+        Across shards they include examined records, so that transactions that write these by key wait too.
+        """
+        examined = self._examined if self.spans_shards else ()
+        return list(islice(dict.fromkeys([*self.read, *self._criteria, *examined]), TRANSACTION_READS_MAX))
+
+    @property
+    def filter_keys(self) -> set[bytes]:
+        """The keys of `depended_on` that stand for the filters of queries across shards."""
+        return {key for key, criteria in self._criteria.items() if not tag_of_shard(criteria)}
+
+    def widen_turn(self) -> None:
+        """Makes the run also take turns with the other filters under its prefixes, whose ranges may overlap its own."""
+        if self.spans_shards:
+            prefixes = [Criteria(prefix=each.prefix) for each in self._criteria.values()]
+            self._criteria |= {key_of_query(each): each for each in prefixes}
+
+    def describe(self) -> list[str]:
+        """Names the queries and the keys that were read, for an error."""
+        queries = [
+            f"the query {each.filter[:FILTER_SHOWN_MAX] or '{}'} under {format_key(each.prefix)}"
+            if not tag_of_shard(each)
+            else format_key(key)
+            for key, each in self._criteria.items()
+        ]
+        return [*queries, *map(format_key, self.read)]
 
     def depends_on(self, key: bytes) -> bool:
-        """Whether the run has read the key, or has queried its shard."""
+        """Whether the run has read the key, or has queried its prefix and shard."""
         with self.lock:
             queries = self._queries.values()
-            return key in self.read or any(is_in_shard(key, each.prefix, each.hash_tag) for each in queries)
+            return key in self.read or any(is_in_scope(key, each.prefix, each.hash_tag) for each in queries)
 
     @property
     def seen_keys(self) -> list[bytes]:
@@ -131,10 +160,10 @@ class ReadSet:
 
     @property
     def changed(self) -> set[bytes]:
-        """The keys that are written, and those of `depended_on` that stand for the shards of these."""
-        shards = {(each.prefix, each.hash_tag) for each in self._queries.values()}
-        written = [each for each in shards if any(is_in_shard(key, *each) for key in self.writes)]
-        return {*self.writes, *starmap(key_of_shard, written)}
+        """The keys that are written, and those of `depended_on` whose queries may find one of these."""
+        scopes = {key: (each.prefix, tag_of_shard(each)) for key, each in self._criteria.items()}
+        written = {scope for scope in set(scopes.values()) if any(is_in_scope(key, *scope) for key in self.writes)}
+        return {*self.writes, *(key for key, scope in scopes.items() if scope in written)}
 
     def _stored(self, key: bytes) -> Record | None:
         return self.read[key] if key in self.read else self._found.get(key)
@@ -182,9 +211,8 @@ class ReadSet:
         return not self._queries and (len(self.read) < 2 or self.read.keys() <= self._snapshot.keys())
 
     @property
-    def can_be_fetched(self) -> bool:
-        """Whether a consistent snapshot of the keys is small enough to fetch, and can serve the whole next run."""
-        return not self._queries and sum(len(each.value) for each in self.read.values() if each) <= FETCHED_BYTES_MAX
+    def spans_shards(self) -> bool:
+        return spans_shards(self._queries.values())
 
     @property
     def count(self) -> int:
@@ -205,15 +233,16 @@ class ReadSet:
     def split_for_validation(self) -> tuple[list[bytes], list[bytes]]:
         """The keys to compare at a single moment, together with the queries, and the keys to read again afterwards.
 
-        A missing key may be created and deleted between two reads. A key in the queried shard is cheaper to compare.
+        A missing key may be created and deleted between two reads. A key in the queried shard is cheaper to compare,
+        and so is every key beside a query across shards.
         """
-        if not self.can_be_reread:
+        if self.spans_shards or not self.can_be_reread:
             return list(self.read), []
         tags = {each.hash_tag for each in self._queries.values()}
         compared: list[bytes] = []
         reread: list[bytes] = []
         for key, record in self.read.items():
-            is_compared = record is None or any(is_in_shard(key, b"", tag) for tag in tags)
+            is_compared = record is None or any(is_in_scope(key, b"", tag) for tag in tags)
             (compared if is_compared else reread).append(key)
         return compared, reread
 

@@ -4,18 +4,37 @@ Whatever a participant has reported travels in that command, so that the home ca
 one for which the claims were taken. See docs/internals/transactions.md.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import TypeAlias
 
 import msgspec
 
+from ....api.errors import Reason, error_for
 from ....api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
 from ....ring.feature_levels import CHECKED_GRANTS_LEVEL
 from ....ring.topology import Topology
 from ...statemachine.operations import Command
 from ...statemachine.steps import encode_positions
 from .claims import Claiming
-from .parts import AttemptParts, Preparation
-from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, unique_changes
+from .parts import AttemptParts, Preparation, TryAgain
+from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, plan_loss, unique_changes
+from .validation import Validation
+
+PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
+
+
+async def observe_queries(plan: CommitPlan, validation: Validation | None) -> tuple[CommitPlan, PrepareAttempt]:
+    """Runs the first round of a validation, if any. Returns the plan of the next attempt, and how to prepare it.
+
+    It comes before the locks, so that a transaction that has already lost holds up no others.
+    """
+    if validation is None or plan.has_lost:
+        return plan, prepare_attempt
+    if await validation.observe():
+        return plan, partial(prepare_and_confirm, validation)
+    plan.has_lost = True
+    return plan if plan.has_otherwise or plan.is_read_only else plan_loss(plan), prepare_attempt
 
 
 async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
@@ -56,6 +75,18 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     if plan.is_read_only:  # so that a retry reads again, and no rows need to be kept for it
         command.request_id = parts.attempt + b"/"
         command.anchor_ms = 0
+    return command
+
+
+async def prepare_and_confirm(
+    validation: Validation, plan: CommitPlan, parts: AttemptParts, topology: Topology
+) -> Command:
+    """As `prepare_attempt`, for a transaction whose queries are being observed."""
+    command = await prepare_attempt(plan, parts, topology)
+    # Only now, because all locks and claims must be held at one moment at which the queries hold.
+    if not await validation.confirm(parts.attempt):
+        message = "another writer was changing the records that the transaction has queried; nothing was applied"
+        raise TryAgain(error_for(Reason.LOCKED, message, {"retry_after_ms": "50"}))
     return command
 
 
@@ -110,7 +141,8 @@ def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:
     # The home normally takes no locks, because it evaluates and commits in one command. But that command comes last,
     # so an attempt that waits for its locks must take the home's in their turn if any lock comes after them.
     has_later_locks = bool(plan.wanted) or plan.home in probed or groups[-1] > plan.home
-    locks_home = plan.prepares_home or (plan.is_ordered and has_later_locks)
+    # A transaction that is ordered before its decision needs them, so that its keys stay as they were until then.
+    locks_home = plan.prepares_home or plan.is_ordered_early or (plan.is_ordered and has_later_locks)
     if not (locks_home and plan.keys):
         groups.remove(plan.home)
     preparations = []

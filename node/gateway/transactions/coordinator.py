@@ -10,10 +10,10 @@ for half of its time gets OVERLOADED, so that none starts too late to finish.
 import asyncio
 import random
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack
 from itertools import chain
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from google.protobuf.message import DecodeError
@@ -32,10 +32,11 @@ from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, i
 from ..outcomes import raise_verdict, read_outcome
 from ..records import unreadable
 from ..routing.router import ClaimsNeeded, Router
-from .attempts import prepare_attempt
+from .attempts import PrepareAttempt, observe_queries
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
 from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
 from .shared_claims import SharedClaims, sharing_sets
+from .validation import Validation
 
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
@@ -50,8 +51,6 @@ them a step can take long enough to lose its locks."""
 
 COMPARED_BYTES_MAX = 256 * KIB
 """The size of one read of the records that a transaction compares."""
-
-PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
 
 
 class Decided(msgspec.Struct, frozen=True):
@@ -96,11 +95,13 @@ class Coordinator:
         """`in_progress` for another node."""
         return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
 
-    async def transact(self, plan: CommitPlan, deadline: float) -> tuple[Outcome, int]:
+    async def transact(
+        self, plan: CommitPlan, deadline: float, validation: Validation | None = None
+    ) -> tuple[Outcome, int]:
         """Return the outcome of a transaction over partitions, and the log time of its home. Raises as a mutation."""
         while True:
             try:
-                decided = await self._decide(plan, deadline)
+                decided = await self._decide(plan, deadline, validation)
                 command, applied = decided.command, decided.applied
                 if decided.outcome.verdict is not Verdict.APPLIED:
                     raise_verdict(applied, decided.outcome)
@@ -223,7 +224,7 @@ class Coordinator:
             message = "too many batches wait to claim the values of unique indexes; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
 
-    async def _decide(self, plan: CommitPlan, deadline: float) -> Decided:
+    async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
         """Make attempts until the request has a final verdict."""
         in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
         if not in_use.keys().isdisjoint(keys):
@@ -234,8 +235,9 @@ class Coordinator:
             while True:
                 if plan.conflicts and await self._has_lost(plan, deadline):
                     plan = plan_loss(plan)
+                plan, prepare = await observe_queries(plan, validation)
                 try:
-                    return await self._attempt(plan, deadline, prepare_attempt)
+                    return await self._attempt(plan, deadline, prepare)
                 except TryAgain as failure:
                     self.repeated += 1
                     if not await self._router.retry_policy.pause(failures, deadline):

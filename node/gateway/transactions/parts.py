@@ -128,6 +128,7 @@ class AttemptParts:
         prepare.CopyFrom(preparation.prepare)
         prepare.home, prepare.attempt_anchor_ms, prepare.gateway = plan.home, self.anchor_ms, self._router.node_id
         prepare.stores_no_report = self._stores_no_reports
+        prepare.is_ordered_early = plan.is_ordered_early
         self._count += 1
         command = Command(part_id(self.attempt, self._count), owner=plan.command.owner, step=step)
         if share is None:

@@ -14,6 +14,7 @@ from ...statemachine.branches import READ_BYTES_MAX
 from ...statemachine.encoding import READS_TOO_LARGE, encode_effect
 from ...statemachine.operations import (
     CHECK,
+    CHECK_RANGES,
     CONDITIONAL,
     OPCODES,
     PATCH_KINDS,
@@ -78,9 +79,11 @@ class CommitPlan:
     probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
     conflicts: int = 0
     has_lost: bool = False
-    """Whether a read has shown that one of the conditions fails, or a decision that the ranges have changed."""
+    """Whether a read has shown that one of the conditions fails, or the ranges have turned out to be changed."""
     prepares_home: bool = False
     """Whether the home must report like the others, because a transaction gains unique entries, or probably does."""
+    is_ordered_early: bool = False
+    """Whether it queries across shards, so that it takes its place in the serial order before it is decided."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
     """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
     is_shared: bool = False
@@ -96,6 +99,10 @@ class CommitPlan:
     def may_wait(self) -> bool:
         """Whether a step may wait for a lock, if the order of locks allows that."""
         return not self.is_shared and (self.is_ordered or not self.conditions)
+
+    @property
+    def has_otherwise(self) -> bool:
+        return any(share.positions[1] for share in self.shares.values())
 
     def learn_conflict(self) -> None:
         """Take note that another transaction has one of the keys, or wants it."""
@@ -143,6 +150,18 @@ def plan_transaction(
         is_read_only=only_reads,
         conditions=optimistic_conditions(parse_operations(request.operations)) if may_compare_versions else (),
     )
+
+
+def plan_across_shards(
+    request: Command, keys: Sequence[bytes], lists: Sequence[Sequence[bytes]], partitions: int
+) -> CommitPlan:
+    """As `plan_transaction`, but the leaders validate the read tokens, whose keys are the last. None is logged."""
+    when, then, otherwise = lists
+    compared = [each for each in when if each[0] != CHECK_RANGES]
+    tokens = len(when) - len(compared)
+    plan = plan_transaction(request, keys[:-tokens], (compared, then, otherwise), partitions)
+    plan.is_ordered_early = True
+    return plan
 
 
 def optimistic_conditions(transaction: Sequence[Operation]) -> list[tuple[bytes, Condition]]:

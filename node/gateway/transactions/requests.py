@@ -8,7 +8,7 @@ from ....api._internal.documents.edits import (
     zoned_operands,
 )
 from ....api._internal.documents.relations import check_relation, is_converting
-from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard, reads_in
+from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_read, reads_in
 from ....api._internal.wire.status import to_operation_error
 from ....api._internal.wire.transactions import (
     TRANSACTION_OPERATIONS_MAX,
@@ -33,6 +33,7 @@ from ...statemachine.operations import (
     COMPARE_FIELD,
     COMPARE_NUMBER,
     READ,
+    Condition,
     encode_operation,
 )
 from ...statemachine.patches import encode_relation
@@ -80,8 +81,16 @@ def ranges_operation(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
     if comparison.key:
         raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison with a read token has no key")
     read = decode_read_token(comparison.read_token)
-    limits.check_key(key := key_of_shard(read.prefix, read.hash_tag))
+    limits.check_key(key := key_of_read(read))
     return encode_operation(CHECK_RANGES, key, comparison.read_token)
+
+
+def unlocked_conditions(request: kv_pb2.TransactRequest) -> list[tuple[bytes, Condition]] | None:
+    """The conditions of a transaction that only compares read tokens, versions and existence. Otherwise None."""
+    compared = [each for each in request.when[:] if not each.HasField("read_token")]
+    if request.then or request.otherwise or not all(each.HasField("condition") for each in compared):
+        return None
+    return [(each.key, condition_of(each.condition)) for each in compared]
 
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:

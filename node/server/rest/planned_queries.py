@@ -35,7 +35,7 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
     ) = None
     explain: Annotated[bool, Meta(description="Include how the page was found.")] = False
     read_token: Annotated[
-        bool, Meta(description="Include a read token for a transaction. The query must fit in one shard and one page.")
+        bool, Meta(description="Include a read token for a transaction. The query must fit in one page.")
     ] = False
 
 

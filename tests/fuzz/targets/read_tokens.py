@@ -5,7 +5,7 @@ from contextlib import suppress
 from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import KEYS, apply, log_entry, restarted
 
-from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
+from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token, spans_shards
 from ringhold.api._internal.wire.transactions import keys_of_transaction
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
@@ -35,7 +35,8 @@ def check_request(tokens: list[bytes]) -> None:
     request = TransactRequest(when=[{"read_token": each} for each in tokens], then=[{"delete": {"key": b"k"}}])
     with suppress(InvalidRequest):
         operations_of(request, Limits())
-        assert b"{%b}" % decode_read_token(tokens[0]).hash_tag in keys_of_transaction(request)[0]
+        is_one_shard = not spans_shards(map(decode_read_token, tokens))
+        assert not is_one_shard or b"{%b}" % decode_read_token(tokens[0]).hash_tag in keys_of_transaction(request)[0]
 
 
 def comparing_entry(choices: Choices, catalog_stamp: int, now_ms: int) -> LogEntry:

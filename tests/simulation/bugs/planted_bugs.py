@@ -31,6 +31,7 @@ from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
 from .resolve_bugs import RESOLVE_BUGS
 from .storage_bugs import RARE_STORAGE_BUGS, STORAGE_BUGS
 from .transaction_bugs import TRANSACTION_BUGS
+from .validation_bugs import VALIDATION_BUGS
 
 INDEX_LAG_S = 0.02
 CACHE_ENTRIES_MAX = 64
@@ -240,6 +241,7 @@ BUGS: dict[str, PlantedBug] = {
 }
 
 ALL_BUGS: dict[str, PlantedBug] = BUGS | {
-    bug.__name__: bug for bug in (*RARE_RAFT_BUGS, *RARE_STORAGE_BUGS, *RARE_REBALANCE_BUGS, *TRANSACTION_BUGS)
+    bug.__name__: bug
+    for bug in (*RARE_RAFT_BUGS, *RARE_STORAGE_BUGS, *RARE_REBALANCE_BUGS, *TRANSACTION_BUGS, *VALIDATION_BUGS)
 }
 """Also those that are left to scripts and scenarios of Raft, because dozens of seeds may not detect them."""

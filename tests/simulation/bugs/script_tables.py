@@ -8,6 +8,7 @@ from ..workloads import (
     read_only_scripts,
     rebalance_scripts,
     storage_scripts,
+    team_scripts,
     transaction_scripts,
 )
 from ..world.scripted import Script
@@ -80,6 +81,15 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "ranges_compared_without_parts": (booking_scripts.room_is_queried_before_the_finish, "cycle with real time"),
     "prepared_entries_ignored": (booking_scripts.index_is_queried_before_the_finish, "cycle with real time"),
     "current_entries_ignored": (booking_scripts.booking_is_cancelled_before_the_finish, "a cancelled booking"),
+    "digests_only_compared_twice": (team_scripts.member_moves_away_and_back, "no serial order"),
+    "lost_observer_accepted": (team_scripts.member_moves_while_observers_are_lost, "no serial order"),
+    "prepared_writes_not_observed": (team_scripts.team_is_queried_before_the_finish, "no serial order"),
+    "home_not_prepared": (team_scripts.rival_joins_before_the_decision, "no serial order"),
+    "confirmed_before_the_locks": (team_scripts.rival_joins_before_the_prepare, "no serial order"),
+    "undecided_part_always_comes_later": (
+        team_scripts.rival_in_the_home_shard_joins_before_the_decision,
+        "no serial order",
+    ),
     "records_not_read_again": (read_only_scripts.reader_straddles_an_unfinished_transaction, "cycle"),
     "missing_keys_only_read_again": (read_only_scripts.token_moves_ahead_of_each_read, "both boxes empty"),
     "missing_key_validated_last": (read_only_scripts.token_returns_before_the_last_read, "both boxes empty"),

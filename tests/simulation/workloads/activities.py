@@ -71,6 +71,7 @@ from .model_client import ModelClient
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .swarm import Draw, Shrunk
+from .team_workload import Clubs, Coach, Secretary
 from .transaction_scenario import run_restores, wait_until_none_left
 from .transaction_workload import LIST_PREFIX, Banker, ListClient, Lists, check_addresses, check_balances, elements_in
 from .watchers import HISTORY_BYTES, ChangeSizes, Watcher, check_mutations, check_sequence
@@ -667,6 +668,40 @@ class Bookings(Activity):
         return self._rooms.violations()
 
 
+class Teams(Activity):
+    """Transactions that query across shards. Beside the documents, which expect no further index, they scan."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._clubs = Clubs()
+        self._coaches = cluster.adopt(*(Coach(f"coach{number}", cluster.simulator, self._clubs) for number in range(3)))
+        self._secretaries = [] if cluster.draw.has("documents") else [Secretary("secretary", cluster.simulator)]
+        self.clients = [*self._coaches, *self._secretaries]
+
+    async def start(self) -> None:
+        for each in self._secretaries:
+            await each.declare()
+            await each.make_shirts_unique()
+
+    async def settle(self) -> None:
+        await self._cluster.wait_until_none_left("has_unfinished_index")
+
+    async def finish(self) -> None:
+        await self._cluster.wait_until_none_left("prepared_parts")
+        for club in self._clubs:
+            for _ in range(AUDITS_MAX):
+                if await self._coaches[0].audit(club):
+                    break
+            else:
+                self._cluster.report([f"the ranges of {club.prefix!r} keep changing, although nobody writes there"])
+        await self.settle()
+
+    def check(self) -> Iterable[str]:
+        return self._clubs.violations()
+
+
 class Jobs(Activity):
     """Workers take each job of a queue once, in its order, and get none only if none waits (queue_workload.py)."""
 
@@ -796,6 +831,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "lists": ListAppends,
     "bank": Bank,
     "bookings": Bookings,
+    "teams": Teams,
     "queue": Jobs,
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left

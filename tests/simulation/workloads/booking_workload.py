@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import combinations
-from typing import Any
+from typing import Any, ClassVar
 
 from ringhold import InDoubt, KeyNotFound, RingholdError, Set
 from ringhold.api.client._core.declared_indexes import rebuild_request
@@ -25,7 +25,6 @@ from ..world.simulator import Simulator
 from .transaction_workload import Lists, TransactionClient, request_of
 
 PREFIX = b"booking/"
-INDEX = "by_room"
 OPEN_ROOMS = 2
 TRIES_PER_ROOM = 14
 """Then another room takes its place, so that queries stay small."""
@@ -197,17 +196,22 @@ class Guest(TransactionClient):
 class Concierge(TransactionClient):
     """Creates, rebuilds and drops the index of the bookings."""
 
+    definition: ClassVar[dict[str, Any]] = {"name": "by_room", "prefix": PREFIX, "fields": ["room", "to"]}
+
     async def step(self) -> None:
         if (chance := self._rng.random()) < 0.1:
             await self.declare()
         elif chance < 0.13:
-            await self._ask(rebuild_request(INDEX, None, None, None), Reason.CHANGE_REFUSED, Reason.INDEX_NOT_READY)
+            await self._ask(
+                rebuild_request(self.definition["name"], None, None, None),
+                Reason.CHANGE_REFUSED,
+                Reason.INDEX_NOT_READY,
+            )
         elif chance < 0.15:
             await self.drop()
 
     async def declare(self) -> None:
-        definition = {"name": INDEX, "prefix": PREFIX, "fields": ["room", "to"]}
-        await self._ask(CreateIndexRequest(definition=definition), Reason.CHANGE_REFUSED)
+        await self._ask(CreateIndexRequest(definition=self.definition), Reason.CHANGE_REFUSED)
 
     async def drop(self) -> None:
-        await self._ask(DropIndexRequest(name=INDEX), Reason.CHANGE_REFUSED)
+        await self._ask(DropIndexRequest(name=self.definition["name"]), Reason.CHANGE_REFUSED)

@@ -82,11 +82,20 @@ class LateSteps:
     def delaying(self) -> Iterator[None]:
         with (
             before_steps(self._delay_step),
+            patched(seams.OBSERVERS_OBSERVE, self._delay_round),
+            patched(seams.OBSERVERS_CONFIRM, self._delay_round),
             patched(seams.PROPOSALS_PROPOSE, self._delay_builds),
             patched(seams.BACKUP_LEADER_HOLD, self._delay_holds),
             patched(seams.BACKUP_LEADER_RELEASE, self._delay_holds),
         ):
             yield
+
+    def _delay_round(self, original: Any) -> Any:
+        async def serve(observers: Any, request: Any) -> Any:
+            await self._delay_step(())
+            return await original(observers, request)
+
+        return serve
 
     async def _delay_step(self, _: Sequence[tuple[int, Command]]) -> None:
         if (chance := self._rng.random()) < STALL_CHANCE and self.stalls:

@@ -42,6 +42,7 @@ READ_IN_BACKGROUND = (
     "lists",
     "bank",
     "bookings",
+    "teams",
     "queue",
     "backups",
     "foreign_restores",

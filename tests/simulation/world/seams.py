@@ -26,6 +26,7 @@ from ringhold.node.gateway.bulk.patch_first import FirstPatches
 from ringhold.node.gateway.leader import local_claims, local_query
 from ringhold.node.gateway.leader.local_claims import LocalClaims
 from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.gateway.leader.observers import Observers
 from ringhold.node.gateway.leader.passes import Passes
 from ringhold.node.gateway.queries.execution import coverage, index_pages
 from ringhold.node.gateway.queries.execution.coverage import PageQuestion
@@ -37,6 +38,7 @@ from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.claims import Claiming
 from ringhold.node.gateway.transactions.coordinator import Coordinator
 from ringhold.node.gateway.transactions.shared_claims import SharedClaims
+from ringhold.node.gateway.transactions.validation import Validation
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
@@ -90,7 +92,7 @@ from ringhold.node.statemachine.expiry import ExpiryIndex, ReadTime
 from ringhold.node.statemachine.history import History
 from ringhold.node.statemachine.locks import Locks
 from ringhold.node.statemachine.operations import Condition
-from ringhold.node.statemachine.parts import Parts
+from ringhold.node.statemachine.parts import Part, Parts
 from ringhold.node.statemachine.range_checks import RangeChecks
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.rehearsal import Rehearsal
@@ -138,6 +140,8 @@ def constant(module: ModuleType, name: str) -> Seam:
 ATTEMPTS_ADD_GAINED = used_by(attempts, attempts.add_gained)
 ATTEMPTS_BIND_HOME = used_by(attempts, attempts.bind_home)
 ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
+ATTEMPTS_PREPARE_AND_CONFIRM = used_by(attempts, attempts.prepare_and_confirm)
+ATTEMPTS_RECORD_PREPARATIONS = used_by(attempts, attempts.record_preparations)
 ATTEMPTS_UNIQUE_CHANGES = used_by(attempts, attempts.unique_changes)
 BACKUP_LEADER_HOLD = method(BackupLeader.hold)
 BACKUP_LEADER_RELEASE = method(BackupLeader.release)
@@ -197,6 +201,10 @@ LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
+OBSERVERS_CONFIRM = method(Observers.confirm)
+OBSERVERS_OBSERVE = method(Observers.observe)
+OBSERVERS_PREPARED_KEYS = method(Observers._prepared_keys)
+PART_MAY_PRECEDE = method(Part.may_precede)
 READ_SET_SPLIT_FOR_VALIDATION = method(ReadSet.split_for_validation)
 RANGE_CHECKS_HOLD = method(RangeChecks.hold)
 RANGE_CHECKS_UNFINISHED_WRITERS = method(RangeChecks._unfinished_writers)
@@ -334,6 +342,7 @@ TRANSACTIONS_COMMIT = method(Transactions._commit)
 TRANSACTIONS_FINISH_COMMITTED = method(Transactions.finish_committed)
 TRANSACTIONS_INQUIRE = method(Transactions._inquire)
 TURNS_PROGRESS = method(Turns.progress)
+VALIDATION_CONFIRM = method(Validation.confirm)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
 WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")
 WRITE_LOOP_ANSWER_READS = method(WriteLoop._answer_reads)

@@ -204,6 +204,8 @@ def needed_level(group: int, command: bytes) -> int:
         return 3 if any(entry.token_id or entry.has_failed for entry in entries) else 2
     parsed = parse_command(command)
     if parsed.step is not None:
+        if parsed.step.prepare.is_ordered_early:
+            return 6
         decide = parsed.step.decide
         return 3 if decide.then.gained or decide.otherwise.gained or parsed.step.prepare.stores_no_report else 2
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)

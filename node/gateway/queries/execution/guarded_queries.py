@@ -1,11 +1,11 @@
 """Answers a Query that wants a read token, with which a transaction makes sure that its result still holds (P16).
 
-The gateway reads all records of the shard in the ranges of the plan, and tests and sorts them itself. So the result is
+The gateway reads all records in the ranges of the plan, and tests and sorts them itself. So the result is
 a function of just the keys and versions in the digest, whatever the plan is and whenever each was read. See
 docs/internals/transactions.md.
 
-Index entries of other shards are skipped, but count toward the limit. If there are more than a few, the gateway also
-tries the shard's key range and uses the smaller source.
+Index entries of other shards or prefixes are skipped, but count toward the limit. If there are more than a few, the
+gateway also tries the range of the query's keys, and uses the smaller source.
 """
 
 from collections.abc import Sequence
@@ -25,16 +25,16 @@ from .....api._internal.wire.read_tokens import (
     TOKEN_BYTES_MAX,
     encode_read_token,
     examines_too_much,
-    is_in_shard,
-    key_of_shard,
+    is_in_scope,
+    key_of_query,
     tag_of_shard,
 )
-from .....api._internal.wire.transactions import TRANSACTION_WRITES_MAX
+from .....api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from .....api.errors import InvalidRequest, Reason
-from .....api.limits import Limits
+from .....api.limits import KIB, Limits
 from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from .....ring.access import Permissions
-from .....ring.feature_levels import READ_TOKENS_LEVEL
+from .....ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, READ_TOKENS_LEVEL
 from .....ring.topology import Topology
 from ....reading.queries import RANGES_MAX, projected
 from ....runtime.event_loop import next_idle_slice
@@ -42,7 +42,7 @@ from ....runtime.slices import ITEM_WORK, with_pauses
 from ....statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
 from ....statemachine.levels import not_enabled
 from ....statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
-from ....statemachine.range_checks import RangeDigest
+from ....statemachine.range_checks import PartitionDigests
 from ....storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
 from ...gathering import Gathering, GatheringRoom
 from ...leader.absent_fields import AbsentFields
@@ -71,6 +71,9 @@ SKIPPED_FEW = 32
 EDGES_BYTES_MAX = TOKEN_BYTES_MAX // 2
 """The rest of a token is for its prefixes, and for the pair at which the query has ended."""
 
+EXAMINED_KEYS_BYTES_MAX = 64 * KIB
+"""Limits `QueryResponse.examined_keys`."""
+
 UNWRITTEN_ROW = ROW.ljust(ROW_HEAD_BYTES, b"\x00") + NO_INDEXES
 """What precedes the value of a write that the transaction has not committed."""
 
@@ -85,11 +88,11 @@ class Asked(Struct, frozen=True):
     order: Order
     own_writes: dict[bytes, bytes | None]
     deadline: float
-    epoch: int
+    topology: Topology
 
 
 class Examination:
-    """Reads the pairs of a shard in a `source`, until it has `limit` matches. `matches` have keys for their pairs."""
+    """Reads the pairs in a `source`, until it has `limit` matches. `matches` have keys for their pairs."""
 
     def __init__(self, *, asked: Asked, wanted: Filter, source: Source, limit: int) -> None:
         self.source = source
@@ -100,8 +103,8 @@ class Examination:
         self._asked = asked
         self._filter = wanted
         self._limit = limit
-        self._seen: list[Match] = []
-        """Each pair with the head of its row."""
+        self._seen: list[tuple[bytes, bytes, bytes]] = []
+        """Each key with its pair and the head of its row."""
         self._tested: set[bytes] = set(asked.own_writes)
         self._ended_at: bytes | None = None
 
@@ -113,7 +116,9 @@ class Examination:
     async def run(self, coverage: Coverage, groups: Sequence[int], gathering: Gathering, share_max: float) -> bool:
         """Returns False if the source has too much. Raises as `Coverage.gather`."""
         source, asked = self.source, self._asked
-        test = RecordTest((asked.request.criteria.prefix,), asked.tag) if source.index else RecordTest()
+        # Across shards, leaders read ahead in every partition, so their count would not tell what they have skipped.
+        leader_skips = bool(source.index and asked.tag)
+        test = RecordTest((asked.request.criteria.prefix,), asked.tag) if leader_skips else RecordTest()
         count = min(max(FIRST_PAGE_MATCHES, self._limit) if self._limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
         while True:
             left = max(1, int(share_max * EXAMINED_MAX) + 1 - self.examined)
@@ -122,7 +127,7 @@ class Examination:
             gathered = await coverage.gather(groups, spec, Reading(), asked.deadline)
             page = gathered.merge(spec, groups)
             gathering.add(response_bytes(page.matches))
-            if source.index:  # the entries of other shards, and the few that were read beyond the page
+            if leader_skips:  # the entries of other shards, and the few that were read beyond the page
                 self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
                 self.examined += skipped
             timeout_s = asked.deadline - coverage.router.clock.now()
@@ -141,9 +146,10 @@ class Examination:
             self.examined += 1
             self.examined_bytes += len(pair) + len(row)
             key = pair.partition(END)[2] if self.source.index else pair
-            if not is_in_shard(key, prefix, tag):
+            if not is_in_scope(key, prefix, tag):
+                self.skipped += 1
                 continue
-            self._seen.append((pair, row[:ROW_HEAD_BYTES]))
+            self._seen.append((key, pair, row[:ROW_HEAD_BYTES]))
             if key in self._tested:  # a record has the place of its first entry
                 continue
             self._tested.add(key)
@@ -152,6 +158,10 @@ class Examination:
                 if len(self.matches) == self._limit:
                     self._ended_at = pair
                     return
+
+    def first_keys(self) -> list[bytes]:
+        keys = [key for key, _, _ in self._seen[:TRANSACTION_READS_MAX]]
+        return keys[: EXAMINED_KEYS_BYTES_MAX // max(map(len, keys), default=1)]
 
     def read_ranges(self, planned: QueryPlan) -> Sliced[kv_pb2.ReadRanges]:
         source = self.source
@@ -170,10 +180,10 @@ class Examination:
             bounds = Bounds(last, bounds.end) if source.descending else Bounds(bounds.start, last + b"\x00")
         ranges = replace(source, bounds=bounds, descending=False).ranges_in_order() if source.ranges else [bounds]
         read.edges.extend(edge for each in ranges for edge in each)
-        digest = RangeDigest()
-        for pair, head in self._seen[::-1] if source.descending else self._seen:
+        digest = PartitionDigests(self._asked.topology.partitions)
+        for key, pair, head in self._seen[::-1] if source.descending else self._seen:
             yield ITEM_WORK
-            digest.add(pair, head)
+            digest.add(key, pair, head)
         read.digest = digest.value()
         return read
 
@@ -192,21 +202,23 @@ class GuardedQueries:
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
         """Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and `Coverage.gather`."""
-        if topology.feature_level < READ_TOKENS_LEVEL:
-            raise not_enabled(READ_TOKENS_LEVEL, topology.feature_level)
+        tag = tag_of_shard(request.criteria)
+        needed_level = READ_TOKENS_LEVEL if tag else CROSS_SHARD_QUERIES_LEVEL
+        if topology.feature_level < needed_level:
+            raise not_enabled(needed_level, topology.feature_level)
         check_guarded(request, self._coverage.limits)
-        criteria, order = queries_pb2.Criteria(allow_scan=True), parse_order(request.order_by)
+        criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
         criteria.MergeFrom(request.criteria)
         own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
-        asked = Asked(request, tag_of_shard(criteria), order, own_writes, deadline, topology.epoch)
-        self._coverage.limits.check_key(shard_key := key_of_shard(criteria.prefix, asked.tag))
+        asked = Asked(request, tag, order, own_writes, deadline, topology)
+        self._coverage.limits.check_key(turn_key := key_of_query(criteria))
         preferences = Preferences(order, sort=sort_options(request, Cursor()))
         async with self._room.enter() as gathering:
             answer = partial(self._answer, asked, gathering)
             response = await self._planner.run_criteria(
                 criteria, topology, deadline, user, answer, preferences=preferences
             )
-        response.last_ticket = self._turns.last_ticket(shard_key)
+        response.last_ticket = self._turns.last_ticket(turn_key)
         return response
 
     async def _answer(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> queries_pb2.QueryResponse:
@@ -214,8 +226,9 @@ class GuardedQueries:
         examination, is_in_order = await self._examined(asked, gathering, planned)
         read = await with_pauses(examination.read_ranges(planned))
         response = queries_pb2.QueryResponse(
-            read_token=encode_read_token(read), examined=examination.examined, topology_epoch=asked.epoch
+            read_token=encode_read_token(read), examined=examination.examined, topology_epoch=asked.topology.epoch
         )
+        response.examined_keys.extend(examination.first_keys())
         if request.explain:
             response.explanation.SetInParent()
             response.explanation.index = planned.plan.index_name if read.index else ""
@@ -275,14 +288,20 @@ def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
 def sources_of(asked: Asked, planned: QueryPlan) -> list[tuple[Source, bool]]:
     """Those that have all matches, each with whether it gives the order.
 
-    The keys of the shard serve for any plan, also for one that unites several indexes. The size of an index's ranges
-    shows in the outcome, so only a user who may read all its keys gets them.
+    The range of keys serves for any plan, also for one that unites several indexes. The size of an index's ranges
+    shows in the outcome, so only a user who may read all its keys gets them. Raises InvalidRequest.
     """
     planned_source, is_unordered = planned.plan.spec.source, not asked.order.fields
     bounds = keys_with_prefix(asked.request.criteria.prefix)
     keys = Source(NO_INDEX, bounds, outdated_from=planned_source.outdated_from)
     ranges = planned_source.ranges or [planned_source.bounds]
     is_small = len(ranges) <= RANGES_MAX and sum(len(start) + len(end) for start, end in ranges) <= EDGES_BYTES_MAX
+    if (planned_source.united or not is_small) and not (asked.tag or asked.request.criteria.allow_scan):
+        message = (
+            f"a query of a transaction uses at most {RANGES_MAX} ranges of one index: make one query for each branch "
+            "of an $or or each part of a long list, or pass allow_scan to examine all records under the prefix"
+        )
+        raise InvalidRequest(Reason.INDEX_NEEDED, message)
     if planned.access is None or planned.hides_keys or not is_small:
         return [(keys, is_unordered)]
     entries = replace(planned_source, bounds=Bounds(ranges[0].start, ranges[-1].end), merged_fields=0)
@@ -295,7 +314,7 @@ def results_of(asked: Asked, planned: QueryPlan, stored: list[Match], *, is_in_o
     request = asked.request
     matches = list(stored)
     for key, value in asked.own_writes.items():
-        if value is None or not is_in_shard(key, request.criteria.prefix, asked.tag):
+        if value is None or not is_in_scope(key, request.criteria.prefix, asked.tag):
             continue
         if planned.filter.is_empty or (yield from planned.filter.matches_sliced(value, key)):
             matches.append((key, UNWRITTEN_ROW + value))
@@ -330,7 +349,7 @@ def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[l
         RecordTest(filter=planned.filter),
         Output(with_records=True, sorting=sorting),
     )
-    found = yield from sorted_query(read, planned.plan.groups, spec)
+    found = yield from sorted_query(read, planned.plan.groups[:1], spec)
     ordered = found.matches
     if planned.sort is None and planned.plan.spec.source.descending != order.descending:
         ordered = yield from with_reversed_ties(ordered)

@@ -175,7 +175,7 @@ class GroupState(_message.Message):
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
     class Prepare(_message.Message):
-        __slots__ = ("home", "attempt_anchor_ms", "gateway", "written_keys", "read_keys", "claims", "probes", "stores_no_report")
+        __slots__ = ("home", "attempt_anchor_ms", "gateway", "written_keys", "read_keys", "claims", "probes", "stores_no_report", "is_ordered_early")
         HOME_FIELD_NUMBER: _ClassVar[int]
         ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
         GATEWAY_FIELD_NUMBER: _ClassVar[int]
@@ -184,6 +184,7 @@ class TransactionStep(_message.Message):
         CLAIMS_FIELD_NUMBER: _ClassVar[int]
         PROBES_FIELD_NUMBER: _ClassVar[int]
         STORES_NO_REPORT_FIELD_NUMBER: _ClassVar[int]
+        IS_ORDERED_EARLY_FIELD_NUMBER: _ClassVar[int]
         home: int
         attempt_anchor_ms: int
         gateway: str
@@ -192,7 +193,8 @@ class TransactionStep(_message.Message):
         claims: _containers.RepeatedCompositeFieldContainer[Claim]
         probes: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
         stores_no_report: bool
-        def __init__(self, home: _Optional[int] = ..., attempt_anchor_ms: _Optional[int] = ..., gateway: _Optional[str] = ..., written_keys: _Optional[_Iterable[bytes]] = ..., read_keys: _Optional[_Iterable[bytes]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., probes: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ..., stores_no_report: bool = ...) -> None: ...
+        is_ordered_early: bool
+        def __init__(self, home: _Optional[int] = ..., attempt_anchor_ms: _Optional[int] = ..., gateway: _Optional[str] = ..., written_keys: _Optional[_Iterable[bytes]] = ..., read_keys: _Optional[_Iterable[bytes]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., probes: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ..., stores_no_report: bool = ..., is_ordered_early: bool = ...) -> None: ...
     class Decide(_message.Message):
         __slots__ = ("attempt_anchor_ms", "fingerprint", "comparisons_fail", "then", "otherwise", "grants")
         ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
