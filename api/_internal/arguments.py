@@ -76,10 +76,11 @@ def value_bytes(value: Text, name: str = "value") -> bytes:
 
 def check_seconds(name: str, value: Duration) -> float:
     """Returns a duration in seconds. It may be negative: then the caller's own deadline has already passed."""
-    value = value if type(value) is float else python_scalar(value)
     if isinstance(value, timedelta):
         return value.total_seconds()
     if not isinstance(value, int | float) or isinstance(value, bool):
+        if (plain := python_scalar(value)) is not value:
+            return check_seconds(name, plain)
         raise wrong_type(name, "a number of seconds", value)
     if isnan(value):
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} is not a number")

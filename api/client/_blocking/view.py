@@ -178,11 +178,11 @@ class View(Generic[Decoded]):
         encoded = self._encode(value)
         if stored is None or self.codec.encode is not encode_json:
             return encoded
-        from .._models.model_records import LoadedRecord  # an application without updates starts faster
-
         try:
             if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
                 return encoded
+            from .._models.model_records import LoadedRecord  # most applications never need to load it
+
             record = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json)
         except (ValueError, LookupError, TypeError, AttributeError):  # a value that does not decode is replaced
             return encoded

@@ -11,7 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -363,8 +363,11 @@ def decoded_by_hook(kind: Any, value: object) -> Any:
 def unchecked_json(value: Any) -> bytes:
     """What the library of a model writes, which may load as something else. Raises TypeError and ValueError."""
     if is_pydantic(type(value)):
-        text = value.model_dump_json(by_alias=True, round_trip=True, warnings=False, fallback=encodable_scalar)
-        return str(text).encode()
+        dump = partial(value.model_dump_json, by_alias=True, round_trip=True, warnings=False)
+        try:
+            return str(dump()).encode()
+        except ValueError:  # only now, because a model may override the method without this parameter
+            return str(dump(fallback=encodable_scalar)).encode()
     adopt_defaults(value)
     return msgspec.json.encode(value, enc_hook=encoded_by_hook)
 
