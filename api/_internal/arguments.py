@@ -1,10 +1,11 @@
 """Validation of the arguments of client methods.
 
 A wrong type raises TypeError, an invalid value raises InvalidRequest, and both messages name the argument. They are
-raised before anything is sent. Nothing is converted silently: `timeout="5"` is an error.
+raised before anything is sent. Only NumPy's scalars are converted: `timeout="5"` is an error.
 """
 
 import re
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -14,7 +15,6 @@ from typing import Any, TypeAlias, TypeVar
 
 from ..errors import InvalidRequest, Reason
 from ..limits import TTL_MS_MAX
-from .numpy_scalars import python_scalar
 from .wire.addresses import InvalidAddress, parse_address
 
 Text: TypeAlias = bytes | str
@@ -46,6 +46,41 @@ def wrong_type(name: str, wanted: str, value: object) -> TypeError:
     return TypeError(f"{name} must be {wanted}, not {given}")
 
 
+def python_scalar(value: Any) -> Any:
+    """Returns the Python equivalent of a NumPy scalar. Other values, and scalars without one, are returned as is."""
+    # NumPy is never imported: an application that has such a value has loaded it.
+    is_numpy = isinstance(value, getattr(sys.modules.get("numpy"), "generic", ()))
+    if not is_numpy:
+        return value
+    kind = value.dtype.kind
+    if kind in "biufSU":
+        plain = value.item()
+        return value if type(plain) is type(value) else plain  # a longdouble fits no float
+    if kind not in "mM":
+        return value
+    # item() returns None for NaT, and a bare count for a unit that Python lacks, such as nanoseconds.
+    same = value.astype(f"{kind}8[us]") if value.dtype.name.endswith("[ns]") else value
+    return value if same != value or isinstance(same.item(), int) else same.item()
+
+
+def python_scalars(value: Any) -> Any:
+    """Applies `python_scalar` throughout dicts, lists, tuples and sets. Raises RecursionError."""
+    if "numpy" not in sys.modules:
+        return value
+    if type(value) is dict:
+        return {python_scalar(name): python_scalars(each) for name, each in value.items()}
+    if type(value) in (list, tuple, set, frozenset):
+        return type(value)(map(python_scalars, value))
+    return python_scalar(value)
+
+
+def encodable_scalar(value: object) -> Any:
+    """An encoder's hook for values of unknown types. Raises TypeError unless `python_scalar` converts the value."""
+    if (plain := python_scalar(value)) is value:
+        raise TypeError(f"an object of type {type(value).__name__} can't be encoded: convert it, or use a Codec")
+    return plain
+
+
 def to_bytes(name: str, text: Text) -> bytes:
     """Returns bytes unchanged and encodes str as UTF-8.
 
@@ -64,7 +99,7 @@ def to_bytes(name: str, text: Text) -> bytes:
     raise wrong_type(name, "bytes or str", text)
 
 
-def value_bytes(value: Text, name: str = "value") -> bytes:
+def value_bytes(value: object, name: str = "value") -> bytes:
     """Like `to_bytes` for the value of a record. The error for any other object says how to store it."""
     if isinstance(value, bytes):
         return value

@@ -25,6 +25,7 @@ from .._internal.arguments import (
     check_int,
     check_request_id,
     check_str,
+    python_scalar,
     to_bytes,
     to_ttl_ms,
     value_bytes,
@@ -38,7 +39,6 @@ from .._internal.indexes.index_values import (
     IndexValue,
     encode_index_value,
 )
-from .._internal.numpy_scalars import python_scalar
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
 from ..proto.ringhold.v1 import kv_pb2

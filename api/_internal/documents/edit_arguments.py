@@ -10,9 +10,8 @@ from uuid import UUID
 
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
-from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
+from ..arguments import Duration, check_bool, check_str, python_scalars, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
-from ..numpy_scalars import python_scalars
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
 from .json_values import digits_of, encode_json, to_json_types
 from .lists import has_converting, joined

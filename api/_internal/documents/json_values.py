@@ -8,8 +8,7 @@ from typing import Any
 
 import msgspec
 
-from ..arguments import to_bytes, wrong_type
-from ..numpy_scalars import encodable_scalar, python_scalar, python_scalars
+from ..arguments import encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
 
 
 def to_json_types(value: object) -> Any:

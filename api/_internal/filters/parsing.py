@@ -17,13 +17,12 @@ import msgspec
 
 from ...errors import InvalidRequest, Reason
 from ...limits import KIB
-from ..arguments import wrong_type
+from ..arguments import python_scalar, wrong_type
 from ..documents.json_texts import DEPTH_MAX, is_too_deep
 from ..documents.json_values import to_json_types
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
-from ..numpy_scalars import python_scalar
 from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path, names_of, why_no_path, why_other_notation

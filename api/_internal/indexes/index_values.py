@@ -23,8 +23,7 @@ from typing import TypeAlias
 from uuid import UUID
 
 from ...errors import InvalidRequest, Reason
-from ..arguments import Text, to_bytes, wrong_type
-from ..numpy_scalars import python_scalar
+from ..arguments import Text, python_scalar, to_bytes, wrong_type
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """It can also be a bool, which is an int, or a datetime, which is a date."""

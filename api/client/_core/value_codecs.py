@@ -12,9 +12,8 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import msgspec
 
-from ..._internal.arguments import check_str, to_bytes, value_bytes
+from ..._internal.arguments import check_str, encodable_scalar, to_bytes, value_bytes
 from ..._internal.documents.json_values import encode_json
-from ..._internal.numpy_scalars import encodable_scalar
 from ...errors import BatchFailed, InvalidRequest, Reason, RingholdError
 from ..results import Key, Record
 

@@ -17,7 +17,7 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.arguments import wrong_type
+from ..._internal.arguments import python_scalars, wrong_type
 from ..._internal.filters.conditions import (
     And,
     Compare,
@@ -42,7 +42,6 @@ from ..._internal.filters.parsing import (
 )
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.value_types import type_name
-from ..._internal.numpy_scalars import python_scalars
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter

@@ -11,7 +11,7 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.arguments import check_bool, check_str
+from ..._internal.arguments import check_bool, check_str, python_scalar
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import (
     FIRST_RULES,
@@ -25,7 +25,6 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
-from ..._internal.numpy_scalars import python_scalar
 from ..._internal.program_warnings import warn_program
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason

@@ -9,8 +9,7 @@ from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
-from ..._internal.arguments import Text, to_bytes, wrong_type
-from ..._internal.numpy_scalars import python_scalar
+from ..._internal.arguments import Text, python_scalar, to_bytes, wrong_type
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey

@@ -14,10 +14,9 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ..._internal.arguments import check_str, to_bytes, wrong_type
+from ..._internal.arguments import check_str, python_scalar, python_scalars, to_bytes, wrong_type
 from ..._internal.documents.edit_arguments import add_edit, given_edits
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
-from ..._internal.numpy_scalars import python_scalar, python_scalars
 from ..._internal.values.paths import has_escaped_dot, member_named, next_member, written_names
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2

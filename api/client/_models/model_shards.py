@@ -16,9 +16,8 @@ from enum import Enum
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 from uuid import UUID
 
-from ..._internal.arguments import Text, check_str, to_bytes
+from ..._internal.arguments import Text, check_str, python_scalar, to_bytes
 from ..._internal.indexes.conversions import Conversion, convert_text
-from ..._internal.numpy_scalars import python_scalar
 from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey, AnyOf

@@ -19,8 +19,8 @@ import msgspec
 from msgspec import Raw
 from typing_extensions import ReadOnly, is_typeddict
 
+from ..._internal.arguments import encodable_scalar
 from ..._internal.documents.json_values import dumped_model
-from ..._internal.numpy_scalars import encodable_scalar
 from ..._internal.values.paths import names_of
 from ...errors import format_key
 from .._core.value_codecs import validated_model
