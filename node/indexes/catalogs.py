@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
@@ -117,14 +118,16 @@ class Catalogs:
 
         async def remote(leader: str, _: float) -> CatalogReply:
             timeout_s = router.retry_policy.timeout_s(deadline)
-            reply = await router.request(leader, group, Request(catalog=request), timeout_s)
+            reply = await router.request(leader, group, Request(catalog=request), timeout_s, deadline, led=(group,))
             if not reply.HasField("catalog"):
                 raise RequestLost("the reply has no catalog")
             return reply.catalog
 
-        return await router.call_leader(
-            group, deadline, lambda: self._answer(request, router.retry_policy.timeout_s(deadline)), remote
-        )
+        async def local() -> CatalogReply:
+            timeout_s = router.retry_policy.timeout_s(deadline)
+            return await router.attempt_here(group, partial(self._answer, request), timeout_s, deadline)
+
+        return await router.call_leader(group, deadline, local, remote)
 
     async def serve(self, request: Request) -> Reply:
         """Answer another node."""

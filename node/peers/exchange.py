@@ -22,6 +22,8 @@ Respond = Callable[[Reply], None]
 SMALL_REPLY_BYTES_MAX = 64 * 1024
 ARRIVAL_CHECK_S = 0.5
 """A request in overtime fails after this long without more bytes."""
+WORKING_CHECK_S = 0.25
+"""How often a slow attempt checks that its node still works. A higher value delays the retry at a new leader."""
 Message = TypeVar("Message", Request, Reply)
 
 
@@ -67,6 +69,7 @@ class PendingRequest:
     reply: asyncio.Future[Reply]
     timer: asyncio.TimerHandle
     overtime_s: float
+    is_working: Callable[[], bool] | None
     is_sent: bool = False
     bytes_at_check: int = 0
 
@@ -139,12 +142,17 @@ class Exchange:
         return sum(len(queue.pending) for queue in self.queues.all())
 
     def request(
-        self, peer_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+        self,
+        peer_id: str,
+        request: Request,
+        timeout_s: float,
+        overtime_s: float = 0.0,
+        is_working: Callable[[], bool] | None = None,
     ) -> asyncio.Future[Reply]:
         """Send a request. Sets its id and timeout. The future returns the reply.
 
-        It waits up to `overtime_s` longer while a frame is arriving. That may be its reply, and the reply to a retry
-        would only queue behind it.
+        It waits up to `overtime_s` longer while the peer `is_working` on it, or while a frame is arriving. That may be
+        its reply, and the reply to a retry would only queue behind it.
 
         Raises RequestNotSent. The future raises RequestNotSent or RequestLost.
         """
@@ -156,9 +164,10 @@ class Exchange:
         loop = asyncio.get_running_loop()
         self._last_id += 1
         request.id = self._last_id
-        request.timeout_ms = max(1, int(timeout_s * 1000))
+        allowed_s = timeout_s if is_working is None else timeout_s + overtime_s
+        request.timeout_ms = max(1, int(allowed_s * 1000))
         timer = loop.call_later(timeout_s, self._time_out, queue, request.id)
-        pending = PendingRequest(loop.create_future(), timer, overtime_s)
+        pending = PendingRequest(loop.create_future(), timer, overtime_s, is_working)
         queue.pending[request.id] = pending
         queue.requests.append(request)
         queue.notify()
@@ -240,8 +249,10 @@ class Exchange:
 
     def _time_out(self, queue: RequestQueue, request_id: int) -> None:
         pending, received = queue.pending[request_id], queue.session.bytes_received()
-        if pending.overtime_s > 0 and received > max(queue.bytes_at_last_frame, pending.bytes_at_check):
-            wait_s = min(ARRIVAL_CHECK_S, pending.overtime_s)
+        is_arriving = received > max(queue.bytes_at_last_frame, pending.bytes_at_check)
+        is_working = pending.is_working is not None and pending.is_working()
+        if pending.overtime_s > 0 and (is_arriving or is_working):
+            wait_s = min(ARRIVAL_CHECK_S if is_arriving else WORKING_CHECK_S, pending.overtime_s)
             pending.overtime_s -= wait_s
             pending.bytes_at_check = received
             pending.timer = asyncio.get_running_loop().call_later(wait_s, self._time_out, queue, request_id)

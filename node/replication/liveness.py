@@ -63,6 +63,10 @@ class Liveness:
     def is_own_disk_stalled(self) -> bool:
         return self._support.is_disk_stalled
 
+    def refuses_leadership(self, peer_id: str) -> bool:
+        """Whether the peer is handing over its groups, for example because a sync is stuck."""
+        return self._support.refuses_leadership(peer_id)
+
     def was_peer_stalled(self, peer_id: str) -> bool:
         """Whether the newest heartbeat of the peer, however old, says that its disk stores nothing."""
         return peer_id in self._support.stalled_disks

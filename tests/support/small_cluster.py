@@ -64,8 +64,9 @@ class FaultyExchange:
         return peer_id not in self._cluster.cut_off and self._cluster.network.connected(self._node_id, peer_id)
 
     def request(
-        self, peer_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+        self, peer_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0, is_working: object = None
     ) -> asyncio.Future[Reply]:
+        """There is no overtime: a lost message stands for a broken link, which ends the attempt."""
         asked = Request()
         asked.CopyFrom(request)
         asked.timeout_ms = max(1, int(timeout_s * 1000))

@@ -1,6 +1,6 @@
 """Lets a sort outlive the attempt that has asked for it, so that a retry waits for it instead of starting over.
 
-Clients and gateways end an attempt after a few seconds, because they can't tell a busy node from a dead one. All
+Stale reads, earlier releases and clients with a fixed attempt timeout end an attempt after a few seconds. All
 attempts of a call have the same sort id, through any gateway. The sort began within that call, so it is fresh (P4).
 """
 

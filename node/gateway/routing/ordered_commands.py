@@ -16,12 +16,12 @@ batch. So the commands behind it are not run either.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeAlias
 
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for, in_doubt
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
-from ...peers.exchange import RequestLost
 from ...replication.pending import Applied
 from ...statemachine.encoding import Verdict
 from ...statemachine.operations import Command, changed_keys
@@ -64,8 +64,7 @@ async def run_in_order(
             some = commands[start : min(end, start + ORDERED_COMMANDS_MAX)]
             for command in some:
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
-            timeout_s = router.retry_policy.timeout_s(deadline, size_bytes=sum(len(each.operations) for each in some))
-            attempted = await attempt_in_order(router, group, some, timeout_s)
+            attempted = await attempt_in_order(router, group, some, deadline)
             unsettled.update(position for position, each in enumerate(attempted, start) if may_be_applied(each))
             for outcome in attempted:
                 if not isinstance(outcome, Applied) or outcome.outcome[0] not in FINAL_VERDICTS:
@@ -113,17 +112,23 @@ def as_in_doubt(command: Command, error: RingholdError) -> RingholdError:
     return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
 
 
-async def attempt_in_order(router: Router, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
+async def attempt_in_order(router: Router, group: int, commands: Sequence[Command], deadline: float) -> list[Outcome]:
     """Propose commands once, in one request."""
     leader = router.pick_target(group)
-    if leader != router.node_id:
+    timeout_s = router.retry_policy.timeout_s(deadline, size_bytes=sum(len(each.operations) for each in commands))
+    try:
+        if leader == router.node_id:
+            return await router.attempt_here(group, partial(propose_here, router, group, commands), timeout_s, deadline)
         request = ProposeRequest(groups=[group] * len(commands), in_order=True)
         request.commands.extend(command.encode() for command in commands)
-        try:
-            reply = await router.request(leader, group, Request(propose=request), timeout_s)
-        except PEER_ERRORS as error:
-            return [error] * len(commands)
-        return [outcome_in(reply, position, group) for position in range(len(commands))]
+        reply = await router.request(leader, group, Request(propose=request), timeout_s, deadline, led=(group,))
+    except PEER_ERRORS as error:
+        return [error] * len(commands)
+    return [outcome_in(reply, position, group) for position in range(len(commands))]
+
+
+async def propose_here(router: Router, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
+    """Raises TimeoutError."""
     pending: list[asyncio.Future[Applied]] = []
     rejected: list[Outcome] = []
     after: Command | None = None
@@ -134,11 +139,8 @@ async def attempt_in_order(router: Router, group: int, commands: Sequence[Comman
         except NOT_APPENDED as error:  # no later command may overtake it
             rejected = [error] * (len(commands) - len(pending))
             break
-    try:
-        async with asyncio.timeout(timeout_s):
-            return [*await asyncio.gather(*pending, return_exceptions=True), *rejected]
-    except TimeoutError:
-        return [RequestLost("no commit in time")] * len(commands)
+    async with asyncio.timeout(timeout_s):
+        return [*await asyncio.gather(*pending, return_exceptions=True), *rejected]
 
 
 def outcome_in(reply: Reply, position: int, group: int) -> Outcome:

@@ -14,13 +14,16 @@ from .failures import UNANSWERED
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import LostReplicas, group_name, no_healthy_replica
 
+OVERTIME_S_MAX = 60.0
+"""Bounds the attempts of operations that have no deadline."""
+
 
 @dataclass(frozen=True, slots=True)
 class RetryConfig:
     """Timeouts and pauses of retries.
 
-    attempt_s_max: the first attempt fails if it has no answer within this time. After each such failure the time
-    doubles, because the leader may be overloaded. A higher value delays retries, a lower one repeats work.
+    attempt_s_max: after this time the first attempt continues only while its node works (`Router.is_working`). The time
+    doubles after each attempt without an answer. A higher value delays retries, a lower one repeats work.
 
     backoff_s_min, backoff_s_max: bounds of the pause between attempts, which doubles with each attempt, with full
     jitter.
@@ -44,6 +47,10 @@ class RetryPolicy:
         left_s = max(0.001, deadline - self.clock.now())
         first_s = self._config.attempt_s_max + transfer_allowance_s(size_bytes)
         return longest_pause_s(unanswered, first_s, left_s)
+
+    def overtime_s(self, timeout_s: float, deadline: float) -> float:
+        """How much longer than `timeout_s` an attempt that starts now may wait for a working node."""
+        return min(OVERTIME_S_MAX, max(0.0, deadline - self.clock.now() - timeout_s))
 
     async def pause(self, failures: int, deadline: float) -> bool:
         """Pause after a failed attempt; `failures` is the number of failed attempts before it.
@@ -132,6 +139,10 @@ class Attempts:
         """Pause before the next attempt. Returns False immediately if no time is left for one."""
         self._failures += 1
         return await self._policy.pause(self._failures - 1, self._deadline)
+
+    def record_unanswered(self) -> None:
+        """Doubles the timeout of the next attempts."""
+        self._unanswered += 1
 
     def no_replica_error(self) -> Unavailable:
         """The error of a stale read that no replica answered. One answer would have been sufficient."""

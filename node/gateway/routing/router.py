@@ -1,14 +1,16 @@
 """Sends each operation to the leader of its group, on this node or another one, and retries until the deadline.
 
-Each attempt has its own timeout. If it found no leader, the next attempt goes to another replica. After an attempt that
-may have reached a leader, the outcome of a mutation is unknown until the log provides it. The router therefore retries
-the same command with the same request_id until it has an outcome (P3). Reads without a lease use ReadIndex, as in etcd.
+An attempt lasts while its node is reachable and leads the group, because a retry would only add to that node's load.
+If it found no leader, the next attempt goes to another replica. After an attempt that may have reached a leader, the
+outcome of a mutation is unknown until the log provides it. The router therefore retries the same command with the same
+request_id until it has an outcome (P3). Reads without a lease use ReadIndex, as in etcd.
 """
 
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 from typing import Any, TypeAlias, TypeVar
 
@@ -17,7 +19,7 @@ import msgspec
 from ....api._internal.proximity import Proximity
 from ....api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ...peers.exchange import Exchange, RequestLost, RequestNotSent
+from ...peers.exchange import WORKING_CHECK_S, Exchange, RequestLost, RequestNotSent
 from ...replication.commit_stages import CommitStages
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.liveness import Liveness
@@ -129,7 +131,7 @@ class Router:
         self._proximity = proximity
         self._exchange = exchange
         self._rng = rng
-        self._commit_timer = CommitTimer()
+        self._commit_timer = CommitTimer(self._leads)
         self._charge: Callable[[str, int], None] | None = None
 
     def report_changes_to(self, charge: Callable[[str, int], None]) -> None:
@@ -157,11 +159,12 @@ class Router:
             leader = attempts.target = self.pick_target(group)
             try:
                 if leader == self.node_id:
-                    return await read_waiting(self.groups, group, keys, bytes_max, attempts.timeout_s())
+                    read = partial(read_waiting, self.groups, group, keys, bytes_max)
+                    return await self.attempt_here(group, read, attempts.timeout_s(), deadline)
                 request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
                 if self.journeys.traceparents:
                     self.journeys.prepare(request, deadline)
-                reply = await self.request(leader, group, request, attempts.timeout_s(), deadline)
+                reply = await self.request(leader, group, request, attempts.timeout_s(), deadline, led=(group,))
                 answer, rows = reply.read, rows_in(reply, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
                 return ReadAnswer(rows, answer.term, answer.log_time_ms, versions_may_return=answer.versions_may_return)
@@ -220,6 +223,8 @@ class Router:
                 raise next(losses, no_healthy_replica([group]))
             if self._liveness.is_isolated:
                 raise isolated_error("no replica was read")
+            if any(isinstance(each, RequestLost) for each in failures.values()):
+                attempts.record_unanswered()  # all replicas may be slow
             if not await attempts.pause():
                 raise attempts.no_replica_error() from failures.popitem()[1]
 
@@ -238,6 +243,43 @@ class Router:
     def is_reachable(self, node_id: str) -> bool:
         """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
         return self._is_connected(node_id) or self._relay_to(node_id) is not None
+
+    def is_working(self, node_id: str, groups: Iterable[int]) -> bool:
+        """Whether a slow attempt at another node should go on: the node is reachable, and still leads the groups.
+
+        A node with a hung disk sends heartbeats, but they refuse leadership. That also tells a gateway that has no
+        replica of the groups, and so would not hear of their new leaders.
+        """
+        if not self.is_reachable(node_id) or self._liveness.refuses_leadership(node_id):
+            return False
+        cached = map(self.leader_cache.get, groups)
+        return all(each.leader == node_id or each.learned_at is None for each in cached)
+
+    def _leads(self, group: int) -> bool:
+        # A later term in the cache shows that this node was deposed, and does not know it yet.
+        return self.groups.is_leader(group) and self.groups.term(group) >= self.leader_cache.get(group).term
+
+    async def attempt_here(
+        self, group: int, work: Callable[[float], Awaitable[Answer]], timeout_s: float, deadline: float
+    ) -> Answer:
+        """Run `work` with the time until the deadline. After `timeout_s`, raises RequestLost unless this node leads."""
+        loop = asyncio.get_running_loop()
+
+        def check() -> None:
+            nonlocal timer
+            if self._leads(group):
+                timer = loop.call_later(WORKING_CHECK_S, check)
+            else:
+                scope.reschedule(loop.time())
+
+        timer = loop.call_later(timeout_s, check)
+        try:
+            async with asyncio.timeout(None) as scope:
+                return await work(timeout_s + self.retry_policy.overtime_s(timeout_s, deadline))
+        except TimeoutError as error:
+            raise RequestLost("this node has not answered as the leader in time") from error
+        finally:
+            timer.cancel()
 
     def _is_connected(self, node_id: str) -> bool:
         """Whether a node is this one, or has a session and exchanges heartbeats. One that hangs keeps its session."""
@@ -258,10 +300,9 @@ class Router:
         pass a cached function.
         """
         is_reachable = is_reachable or self.is_reachable
-        cached = self.leader_cache.get(group)
-        # A later term in the cache shows that this node was deposed, and does not know it yet.
-        if self.groups.is_leader(group) and self.groups.term(group) >= cached.term:
+        if self._leads(group):
             return self.node_id
+        cached = self.leader_cache.get(group)
         if is_reachable(cached.leader):
             return cached.leader
         self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
@@ -288,7 +329,7 @@ class Router:
         """
         proposal, began_at = self._proposal(group, command, deadline), self.clock.now()
         timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=len(command.operations))
-        self._start_attempts(proposal.target, (proposal,), timeout_s)
+        self._start_attempts(proposal.target, (proposal,), timeout_s, deadline)
         try:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
@@ -320,9 +361,11 @@ class Router:
             by_leader.setdefault(proposal.target, []).append(proposal)
         size_bytes = sum(len(each.command.operations) for each in proposals)
         timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=size_bytes)
+        # These attempts end together. If one is stuck, the others must have time left to be retried alone.
+        until = deadline if len(proposals) == 1 else (began_at + deadline) / 2
         for leader, some in by_leader.items():
             for start in range(0, len(some), COMMANDS_PER_REQUEST_MAX):
-                self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s)
+                self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s, until)
         running = [each.attempt for each in proposals if not isinstance(each.attempt, Exception)]
         all_ended = asyncio.Event()
         call_when_done((attempt.future for attempt in running), all_ended.set)
@@ -395,7 +438,7 @@ class Router:
                 case _:  # a retry may succeed, or provide the outcome of an earlier attempt
                     await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
             proposal.target = self.pick_target(proposal.group)
-            self._start_attempts(proposal.target, (proposal,), attempts.timeout_s())
+            self._start_attempts(proposal.target, (proposal,), attempts.timeout_s(), proposal.deadline)
             try:
                 return await self._outcome(proposal)
             except PEER_ERRORS as error:
@@ -418,21 +461,22 @@ class Router:
             command=command,
         )
 
-    def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float) -> None:
+    def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float, until: float) -> None:
         """Start attempts on one node without waiting, so that they share a write cycle or a frame.
 
-        If an attempt can't start, its proposal holds the error.
+        They wait for a working node `until` that time. If an attempt can't start, its proposal holds the error.
         """
+        overtime_s = self.retry_policy.overtime_s(timeout_s, until)
         if leader == self.node_id:
             for proposal in proposals:
                 try:
                     outcome = self.proposals.propose_request(
-                        proposal.group, proposal.command, proposal.command.encode(), None, timeout_s
+                        proposal.group, proposal.command, proposal.command.encode(), None, timeout_s + overtime_s
                     )
                 except NOT_APPENDED as error:
                     proposal.attempt = error
                 else:
-                    self._commit_timer.add(outcome, timeout_s)
+                    self._commit_timer.add(outcome, proposal.group, timeout_s, overtime_s)
                     proposal.attempt = LocalAttempt(outcome)
             return
         request = self.journeys.prepare(Request(), proposals[0].deadline)
@@ -441,7 +485,7 @@ class Router:
             groups.append(proposal.group)
             commands.append(proposal.command.encode())
         try:
-            reply = self._send(leader, request, timeout_s)
+            reply = self._send(leader, request, timeout_s, overtime_s, groups[:])
         except RequestNotSent as error:
             for proposal in proposals:
                 proposal.attempt = error
@@ -460,7 +504,7 @@ class Router:
             except LeadershipLost as error:  # as after a lost reply, the command may still be committed
                 raise RequestLost(str(error)) from error
             finally:
-                self._commit_timer.deadlines.pop(attempt.future, None)
+                self._commit_timer.waits.pop(attempt.future, None)
         else:
             applied = applied_in(await attempt.future, attempt.position, proposal.group)
             self.leader_cache.record_reply(
@@ -482,30 +526,39 @@ class Router:
             return FailedAttempt(proposal, failure, began_at)
 
     async def request(
-        self, node_id: str, group: int, request: Request, timeout_s: float, deadline: float = 0.0
+        self,
+        node_id: str,
+        group: int,
+        request: Request,
+        timeout_s: float,
+        deadline: float = 0.0,
+        *,
+        led: Sequence[int] = (),
     ) -> Reply:
         """Send a request to another node and return its reply. Raises the error that the reply stands for.
 
-        With a `deadline`, a reply that is already arriving may take until then.
+        With a `deadline`, a reply that is already arriving may take until then. So may the node, while it works as the
+        leader of the groups in `led`.
         """
-        overtime_s = deadline - self.clock.now() - timeout_s if deadline else 0.0
-        reply = await self._send(node_id, request, timeout_s, overtime_s)
+        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline) if deadline else 0.0
+        reply = await self._send(node_id, request, timeout_s, overtime_s, led)
         if reply.WhichOneof("body") == "failure":
             raise from_failure(reply.failure, group)
         return reply
 
     def _send(
-        self, node_id: str, request: Request, timeout_s: float, overtime_s: float = 0.0
+        self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int]
     ) -> "asyncio.Future[Reply]":
         """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
         if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
+        is_working = partial(self.is_working, node_id, led) if led else None
         if self.leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
             relay = self._relay_to(node_id)
             if relay is not None:
                 relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
-                return self._exchange.request(relay, relayed, timeout_s, overtime_s)
-        return self._exchange.request(node_id, request, timeout_s, overtime_s)
+                return self._exchange.request(relay, relayed, timeout_s, overtime_s, is_working)
+        return self._exchange.request(node_id, request, timeout_s, overtime_s, is_working)
 
     async def relay(self, request: Request) -> Reply:
         """Pass a request of another node on to the node that it names, and the reply back.

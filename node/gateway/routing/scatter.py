@@ -83,16 +83,17 @@ async def ask_node(
 ) -> Refusals:
     """Ask one node once. The router learns from its refusals whom to ask next.
 
-    `deadline` names a traced request, and limits the wait for a large reply.
+    `deadline` names a traced request, and limits the wait for a working leader or a large reply.
     """
     router = question.router
     try:
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
+            led = () if question.is_stale else groups  # another replica can answer instead of a slow one
             while True:
                 request = router.journeys.prepare(question.request(groups), deadline)
-                reply = await router.request(node, groups[0], request, timeout_s, deadline)
+                reply = await router.request(node, groups[0], request, timeout_s, deadline, led=led)
                 if not question.is_pending(reply) or router.clock.now() >= deadline:
                     break
             refusals = question.take(node, groups, reply)

@@ -169,15 +169,14 @@ class UniqueLookups:
         return after
 
     async def _find(self, group: int, lookup: Lookup, deadline: float) -> Told:
-        """It gets the time of one attempt, and leaves at least half the time."""
+        """Asks the leader of the claim. Leaves half of the time for asking all partitions."""
         router = self._router
-        now = router.clock.now()
-        until = now + min(router.retry_policy.timeout_s(deadline), (deadline - now) / 2)
+        until = (router.clock.now() + deadline) / 2
         try:
             if router.groups.has_read_lease(group):
                 return await self._local_claims.find(group, lookup, until)
             local = partial(self._local_claims.find, group, lookup, until)
-            return await router.call_leader(group, until, local, partial(self._find_at, group, lookup))
+            return await router.call_leader(group, until, local, partial(self._find_at, group, lookup, until))
         except NotLeader:
             return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has lost its leader")
         except (Unavailable, Overloaded) as error:
@@ -185,9 +184,10 @@ class UniqueLookups:
         except RingholdError:  # damage, which the partitions report if it concerns the answer
             return None
 
-    async def _find_at(self, group: int, lookup: Lookup, leader: str, timeout_s: float) -> Holder | None:
+    async def _find_at(self, group: int, lookup: Lookup, until: float, leader: str, _: float) -> Holder | None:
         sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
-        reply = await self._router.request(leader, group, Request(lookup=sent), timeout_s)
+        timeout_s = self._router.retry_policy.timeout_s(until)
+        reply = await self._router.request(leader, group, Request(lookup=sent), timeout_s, until, led=(group,))
         if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
             raise RequestLost("the reply has no valid result of a lookup")
         found = reply.lookup
