@@ -264,6 +264,7 @@ class Router:
     ) -> Answer:
         """Run `work` with the time until the deadline. After `timeout_s`, raises RequestLost unless this node leads."""
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer
@@ -533,12 +534,12 @@ class Router:
         timeout_s: float,
         deadline: float = 0.0,
         *,
-        led: Sequence[int] = (),
+        led: Sequence[int] | None = None,
     ) -> Reply:
         """Send a request to another node and return its reply. Raises the error that the reply stands for.
 
-        With a `deadline`, a reply that is already arriving may take until then. So may the node, while it works as the
-        leader of the groups in `led`.
+        With a `deadline`, a reply that is already arriving may take until then. If `led` is given, so may a node that
+        is working and leads those groups.
         """
         overtime_s = self.retry_policy.overtime_s(timeout_s, deadline) if deadline else 0.0
         reply = await self._send(node_id, request, timeout_s, overtime_s, led)
@@ -547,12 +548,12 @@ class Router:
         return reply
 
     def _send(
-        self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int]
+        self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int] | None
     ) -> "asyncio.Future[Reply]":
         """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
         if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
-        is_working = partial(self.is_working, node_id, led) if led else None
+        is_working = None if led is None else partial(self.is_working, node_id, led)
         if self.leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
             relay = self._relay_to(node_id)
             if relay is not None:

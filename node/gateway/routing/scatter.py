@@ -90,7 +90,7 @@ async def ask_node(
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
-            led = () if question.is_stale else groups  # another replica can answer instead of a slow one
+            led = None if question.is_stale else groups  # another replica can answer instead of a slow one
             while True:
                 request = router.journeys.prepare(question.request(groups), deadline)
                 reply = await router.request(node, groups[0], request, timeout_s, deadline, led=led)

@@ -88,8 +88,8 @@ class Coordinator:
 
     def in_progress(self, attempts: Iterable[bytes]) -> list[bytes]:
         """Those of the attempts that this node runs, and that are not stuck."""
-        since = self._router.clock.now() - STEP_S_MAX * self._timeout_factor
-        return [each for each in attempts if each in self._running and self._running[each].stepped_at > since]
+        step_s_max = STEP_S_MAX * self._timeout_factor
+        return [each for each in attempts if each in self._running and not self._running[each].is_stuck(step_s_max)]
 
     def serve_attempts(self, request: Request) -> Reply:
         """`in_progress` for another node."""
@@ -236,9 +236,11 @@ class Coordinator:
                 if plan.conflicts and await self._has_lost(plan, deadline):
                     plan = plan_loss(plan)
                 plan, prepare = await observe_queries(plan, validation)
+                began_at = self._router.clock.now()
                 try:
                     return await self._attempt(plan, deadline, prepare)
                 except TryAgain as failure:
+                    plan.last_attempt_s = self._router.clock.now() - began_at
                     self.repeated += 1
                     if not await self._router.retry_policy.pause(failures, deadline):
                         raise failure.error from None

@@ -76,6 +76,10 @@ class AttemptParts:
         prepares = self._prepares.items()
         return [name_of(group, command) for each, (group, command) in prepares if each not in ids and command.anchor_ms]
 
+    def is_stuck(self, step_s_max: float) -> bool:
+        """Whether the current step takes too long. A retry gets longer, or slow nodes could never commit."""
+        return self._router.clock.now() - self.stepped_at >= max(step_s_max, 2 * self._plan.last_attempt_s)
+
     def has_all(self, parts: Iterable[PartName]) -> bool:
         return self._prepares.keys() >= {part.id for part in parts}
 

@@ -78,6 +78,7 @@ class CommitPlan:
     """Those of a transaction that compares versions, and does nothing if one fails. Whoever has the lock of such a key
     probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
     conflicts: int = 0
+    last_attempt_s: float = 0.0
     has_lost: bool = False
     """Whether a read has shown that one of the conditions fails, or the ranges have turned out to be changed."""
     prepares_home: bool = False

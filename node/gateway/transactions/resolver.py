@@ -35,7 +35,7 @@ DECISION_OVERDUE_MS = 5_000
 """Until then its gateway may report that the parts are finished, which costs no command."""
 
 ASK_S_MAX = 0.3
-"""A gateway that does not answer within this time counts as dead. If it is not, it only has to try again."""
+"""A gateway that does not answer within this time counts as dead, unless its heartbeats arrive."""
 
 ROUND_S_MAX = 2.0
 PARTS_PER_ROUND_MAX = 256
@@ -117,7 +117,9 @@ class Resolver:
             return set(self._coordinator.in_progress(attempts))
         with suppress(*PEER_ERRORS):
             request, timeout_s = Request(attempts=Attempts(ids=attempts)), ASK_S_MAX * self._timeout_factor
-            return set((await self._router.request(gateway, group, request, timeout_s)).attempts.ids)
+            deadline = self._router.clock.now() + ROUND_S_MAX * self._timeout_factor
+            reply = await self._router.request(gateway, group, request, timeout_s, deadline, led=())
+            return set(reply.attempts.ids)
         return set()
 
     async def _complete_decisions(self, group: int, decisions: Sequence[Decision]) -> None:
