@@ -85,6 +85,7 @@ CLASSES = (
     "ViewTransaction",
     "Waiter",
     "Watch",
+    "Watchdog",
 )
 NAMES = {
     **{f"Async{name}": name for name in CLASSES},

@@ -1,5 +1,8 @@
 """The pauses between attempts: exponential, so that those who retry do not keep an overloaded node busy."""
 
+REFUSALS_KEY = "ringhold-refusals"
+"""The request header that says how often a call was refused as OVERLOADED, which gives it priority over new calls."""
+
 
 def longest_pause_s(failures: int, first_s: float, pause_s_max: float) -> float:
     """The bound of the pause after some failures in a row. It doubles with each; the caller draws a part of it.

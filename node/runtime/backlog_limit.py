@@ -7,7 +7,7 @@ A burst, or one stall of a disk, causes no limit. See docs/internals/network.md.
 from math import inf
 
 WAIT_S_MAX = 0.75
-"""Less than a gateway's first attempt, and well above the delay that gateways aim at, whose refusals are cheaper."""
+"""Well above the delay that gateways aim at, whose refusals are cheaper."""
 
 STANDING_S = 0.2
 LIMITED_S = 2.0

@@ -95,7 +95,9 @@ class Dispatcher:
         """
         assert method.lane is not None, "only a method with a lane waits"
         try:
-            self.admission.lanes[method.lane].check_unreceived(caller.name, self._time_allowed_s(timeout_s))
+            self.admission.lanes[method.lane].check_unreceived(
+                caller.name, self._time_allowed_s(timeout_s), caller.refusals
+            )
         except RingholdError:
             self.counters.methods[method.name].latency.observe(0.0)  # alerts divide the refusals by this count
             raise
@@ -126,7 +128,7 @@ class Dispatcher:
                 if not wanted.try_start(size):
                     # The request is not parsed until it has its turn, so that a refusal is cheap (P13).
                     sharer = sharer or self._take_share(method, caller)
-                    await wanted.wait(size, sharer, deadline - now)
+                    await wanted.wait(size, sharer, deadline - now, caller.refusals)
                     lane, now = wanted, self._clock.now()
                     check_still_awaited(caller, deadline - now)
                 lane = wanted

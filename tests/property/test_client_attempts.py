@@ -74,7 +74,7 @@ class Run:
             self.now += effect.timeout_s * part
             # Requests are signed in place: note what was sent as it was then.
             copy = type(effect.request).FromString(effect.request.SerializeToString())
-            self.sent.append((SendRequest(effect.address, copy, effect.timeout_s), error))
+            self.sent.append((SendRequest(effect.address, copy, min(effect.timeout_s, effect.silence_s)), error))
             effect = call.handle(self.answer(effect.request, error), self.now)
         self.end = effect
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ringhold import Set
+from ringhold.api._internal.backoff import REFUSALS_KEY
 from ringhold.api.client._core.calls import AttemptFailed, Call, Fail, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import RingholdError, error_for
@@ -55,13 +56,13 @@ class BusyNode:
         self._busy_until = max(now(), self._busy_until) + seconds
         await asyncio.sleep(self._busy_until - now())
 
-    async def serve(self, size: int = 0, caller: str = "a", timeout_s: float = 10.0) -> None:
+    async def serve(self, size: int = 0, caller: str = "a", timeout_s: float = 10.0, refusals: int = 0) -> None:
         """Raises Overloaded, and InDoubt after the timeout."""
         self.attempts += 1
         try:
             async with asyncio.timeout(timeout_s):
                 if not self.lane.try_start(size):
-                    await self.lane.wait(size, caller, timeout_s)
+                    await self.lane.wait(size, caller, timeout_s, refusals)
                 started_at = now()
                 try:
                     await self.compute(self._step_s)
@@ -90,7 +91,7 @@ class BusyNode:
         if isinstance(send.request, cluster_pb2.TopologyRequest):
             return ResponseReceived(topology())
         try:
-            await self.serve(size, timeout_s=send.timeout_s)
+            await self.serve(size, timeout_s=send.timeout_s, refusals=int(dict(send.metadata).get(REFUSALS_KEY, 0)))
         except RingholdError as error:
             return AttemptFailed(error)
         return ResponseReceived(kv_pb2.SetResponse(version=1, header=header(b"k")))

@@ -19,6 +19,7 @@ from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
+from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.methods import KV, METHODS, Method
 from ringhold.node.tls.subject import Subject
 from ringhold.ring.topology import NO_ACCESS_RULES
@@ -116,6 +117,7 @@ async def serving(calls: Dispatcher, limits: Limits, front: Front) -> AsyncItera
         return
     server = make_grpc_server(limits, front)
     server.add_generic_rpc_handlers(client_services(calls))
+    await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     address = f"127.0.0.1:{port}"

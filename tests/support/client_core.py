@@ -100,7 +100,7 @@ def fail_attempts(call: Call[Any], effect: Any, reason: RingholdError, now: floa
             effect = call.handle(SleepEnded(), now)
         else:
             sent.append(effect)
-            now += effect.timeout_s
+            now += min(effect.timeout_s, effect.silence_s)
             effect = call.handle(AttemptFailed(reason), now)
     return [send for send in sent if not isinstance(send.request, cluster_pb2.TopologyRequest)], effect
 

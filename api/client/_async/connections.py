@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, TypeVar, cast
-from weakref import WeakSet, finalize
+from weakref import WeakSet, finalize, ref
 
 import grpc
 
@@ -26,11 +26,13 @@ from .._core.window import Traffic
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
+from .._transport.direct_socket import no_answer
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from ..operations import OPERATION_KINDS
 from .direct_calls import DirectLinks
 from .shared_calls import Coalescer
+from .watchdog import AsyncWatchdog
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
@@ -175,7 +177,9 @@ class LoopConnections:
 
     def __init__(self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None) -> None:
         self._config = config
-        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config)
+        self._watchdog = AsyncWatchdog(host=ref(self), routing=routing, now=now_s)
+        self._probes: set[asyncio.Future[None]] = set()
+        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config, self._watchdog)
         finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()
@@ -210,6 +214,8 @@ class LoopConnections:
         """Ends the watches. The channels close after their last calls."""
         self._is_closed = FORKS.has_garbage = True
         self.watches.end_all(ValueError("the client is closed"))
+        for probe in self._probes:
+            probe.cancel()
         self._pool.take_all()
         self._direct.end()
 
@@ -217,6 +223,7 @@ class LoopConnections:
         connections = self._pool.take_all()
         self.end()
         self._direct.close()
+        await asyncio.gather(*self._probes, return_exceptions=True)
         for connection in connections:
             await connection.close()
         if self.background is not None:
@@ -235,7 +242,8 @@ class LoopConnections:
         if self._loop.is_running() and not is_current(self._loop):
             self._loop.call_soon_threadsafe(self._pause_for_fork)
         else:
-            self._cut_calls.update(call for call in self._calls if call.cancel())
+            for call in self._calls:
+                self._cut(call)
         return True
 
     def _pause_for_fork(self) -> None:
@@ -304,10 +312,36 @@ class LoopConnections:
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
         call = stubs[type(send.request)](send.request, timeout=send.timeout_s, metadata=self._converted_metadata)
+        abandon = partial(self._cut, call)
+        is_watched = send.silence_s < inf and self._watchdog.watch(send, abandon)
         try:
-            return ResponseReceived(await self._answer(call, call))
+            response = await self._answer(call, call)
         except grpc.RpcError as error:
+            if is_watched and not self._watchdog.forget(abandon):
+                return no_answer()
             return AttemptFailed(self._pool.record_failure(send.address, error))
+        finally:
+            self._watchdog.forget(abandon)
+        self._watchdog.record_answer(send.address)
+        return ResponseReceived(response)
+
+    def _cut(self, call: grpc.aio.Call) -> None:
+        if call.cancel():
+            self._cut_calls.add(call)
+
+    def run_later(self, seconds: float, step: Callable[[], None]) -> bool:
+        self._loop.call_later(seconds, step)
+        return True
+
+    def start_probe(self, probe: Callable[[], Awaitable[None]]) -> None:
+        if not self._is_closed:
+            task = asyncio.ensure_future(probe())
+            self._probes.add(task)
+            task.add_done_callback(self._probes.discard)
+
+    def send_probe(self, send: SendRequest) -> Awaitable[Event]:
+        connection = self._pool.opened.get(send.address) or self._pool.open(send.address)
+        return self._call_stub(connection.stubs, send)
 
     def _connect(self, address: str, tls: ChannelTls | None) -> Connection:
         if self._is_closed:

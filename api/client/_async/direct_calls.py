@@ -16,10 +16,11 @@ from ...errors import Reason, error_for
 from ...limits import KIB
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
 from .._core.config import ClientConfig
-from .._core.routing import Metadata
+from .._core.liveness import PING_SHARE, is_silent
 from .._transport.channels import now_s
 from .._transport.direct_pool import KEPT_AGE_S_MAX, KEPT_IDLE_S_MAX, DirectPool
 from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
+from .watchdog import AsyncWatchdog
 
 CHECK_INTERVAL_S = 0.05
 """How often a connection with calls looks for those that were cancelled. It also does at the earliest deadline."""
@@ -33,20 +34,23 @@ WRITE_BYTES = 64 * KIB
 READS_PER_TURN_MAX = 64
 """With TLS a read returns one record, which may be a single response."""
 
-DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], bytes, Metadata]
-"""The future of the caller, the deadline, the row of `DirectSocket.methods`, the request, and its headers."""
+DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], bytes, SendRequest]
+"""The future of the caller, the deadline, the row of `DirectSocket.methods`, the encoded request, and the attempt."""
 
 
 class DirectLink:
     """A connection in use. Once it `is_ending` it takes no more calls, and closes after the last one."""
 
-    def __init__(self, *, pool: DirectPool, address: str, taken: DirectSocket, config: ClientConfig) -> None:
+    def __init__(
+        self, *, pool: DirectPool, address: str, taken: DirectSocket, config: ClientConfig, watchdog: AsyncWatchdog
+    ) -> None:
         self.is_ending = False
         self.is_closed = False
         self._pool = pool
         self._address = address
         self._socket = taken
         self._config = config
+        self._watchdog = watchdog
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[DirectCall] = deque()
         self._sent: dict[int, DirectCall] = {}
@@ -76,7 +80,7 @@ class DirectLink:
                 if self.is_ending:
                     return None
         future: asyncio.Future[Event] = asyncio.Future(loop=self._loop)
-        self._waiting.append((future, now + timeout_s, method, body, send.metadata))
+        self._waiting.append((future, now + timeout_s, method, body, send))
         if now + CHECK_INTERVAL_S < self._check_at or now + timeout_s < self._check_at:
             self._check_later(now, min(CHECK_INTERVAL_S, timeout_s))
         if is_alone and self._was_alone and not self._will_write:  # probably no other request would share the write
@@ -113,13 +117,13 @@ class DirectLink:
             return b""
         frames, self._control, size, now = self._control, [], 0, now_s()
         while waiting and size < WRITE_BYTES and len(sent) < taken.calls_max:
-            future, deadline, method, body, metadata = call = waiting.popleft()
+            future, deadline, method, body, send = call = waiting.popleft()
             if future.done():
                 continue
             if deadline <= now:
                 future.set_result(never_sent())
                 continue
-            frames.append(taken.request_frame(method[0], body, deadline - now, metadata))
+            frames.append(taken.request_frame(method[0], body, deadline - now, send.metadata))
             sent[taken.last_number] = call
             size += len(body)
         return b"".join(frames)
@@ -192,33 +196,51 @@ class DirectLink:
                 self.close()
             else:
                 self._check_later(now, KEPT_IDLE_S_MAX - idle_s)
-        elif now - self._pinged_at >= config.keepalive_timeout_s:
+        elif now - max(self._pinged_at, self._silent_since + config.keepalive_s) >= config.keepalive_timeout_s:
             self._fail(ConnectionAbortedError("the node does not respond"))
         else:
-            if now - self._silent_since >= config.keepalive_s and self._pinged_at == inf and not self._has_goodbye:
-                self._pinged_at = now
-                self._control.append(encode_frame(PING))
+            if now - self._silent_since >= config.keepalive_s:
+                self._ping(now)
             shortest_s = ATTEMPT_S_MIN + CHECK_S_PER_CALL * (len(self._sent) + len(self._waiting))
             self._check_later(now, max(shortest_s, min(CHECK_INTERVAL_S, earliest - now)))
         if self._control or self._waiting:
             self._write_soon()
 
+    def _ping(self, now: float) -> None:
+        if self._pinged_at == inf and not self._has_goodbye:
+            self._pinged_at = now
+            self._control.append(encode_frame(PING))
+
+    def _is_silent_for(self, call: DirectCall, now: float) -> bool:
+        """Whether the node has been silent for longer than the call allows. Pings it before that."""
+        _, deadline, _, _, send = call
+        quiet_s = now - max(deadline - send.timeout_s, self._received_at)
+        if quiet_s < PING_SHARE * send.silence_s:
+            return False
+        self._ping(now)
+        return is_silent(
+            send.silence_s, quiet_s=quiet_s, ping_age_s=inf if self._has_goodbye else now - self._pinged_at
+        )
+
     def _end_late_calls(self, now: float) -> float:
         """Returns the earliest deadline of the others."""
-        earliest, is_silent = inf, False
+        earliest, is_dead = inf, False
         for number, call in list(self._sent.items()):
-            if call[0].done() or call[1] <= now:
-                is_silent = is_silent or (not call[0].done() and number > self._last_before_receipt)
+            future, deadline, _, _, send = call
+            is_unheard = self._is_silent_for(call, now)
+            is_late = deadline <= now or self._watchdog.is_cut_off(send, deadline - send.timeout_s, now)
+            if future.done() or is_unheard or is_late:
+                is_dead = is_dead or is_unheard or (not future.done() and number > self._last_before_receipt)
                 complete(self._sent.pop(number), no_answer())
                 self._control.append(encode_frame(CANCEL, number))
-            elif call[1] < earliest:
-                earliest = call[1]
-        if is_silent and not self.is_ending:  # a node that runs answers before the deadline, if only with an error
+            elif deadline < earliest:
+                earliest = deadline
+        if is_dead and not self.is_ending:  # a node that runs answers before the deadline, if only with an error
             self.is_ending = True
             self._pool.record_failure(self._address, self._socket)
         for _ in range(len(self._waiting)):
             call = self._waiting.popleft()
-            if call[1] <= now:
+            if call[1] <= now or self._is_silent_for(call, now):
                 complete(call, never_sent())
             elif not call[0].done():
                 self._waiting.append(call)
@@ -254,9 +276,10 @@ class DirectLink:
 class DirectLinks:
     """The direct connections of a client on the running event loop."""
 
-    def __init__(self, pool: DirectPool, config: ClientConfig) -> None:
+    def __init__(self, pool: DirectPool, config: ClientConfig, watchdog: AsyncWatchdog) -> None:
         self._pool = pool
         self._config = config
+        self._watchdog = watchdog
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
         self._by_address: dict[str, DirectLink] = {}
@@ -271,7 +294,9 @@ class DirectLinks:
         if link is None or link.is_ending:
             if (taken := self._pool.take(send.address, now_s())) is None:
                 return None
-            link = DirectLink(pool=self._pool, address=send.address, taken=taken, config=self._config)
+            link = DirectLink(
+                pool=self._pool, address=send.address, taken=taken, config=self._config, watchdog=self._watchdog
+            )
             self._links = [link, *(each for each in self._links if not each.is_closed)]
             self._by_address = {address: each for address, each in self._by_address.items() if not each.is_ending}
             self._by_address[send.address] = link

@@ -1,7 +1,7 @@
 """Sends the shared calls of coalescing.py to one node, with futures and timers."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from math import inf
 
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived, SendRequest
@@ -26,7 +26,6 @@ class Coalescer:
         self._address = address
         self._send_call = send_call
         self._queue = CoalescingQueue(config)
-        self._metadata: Sequence[tuple[str, str]] = ()
         self._loop = asyncio.get_running_loop()
         self._is_flush_scheduled = False
         self._overdue_timer: asyncio.TimerHandle | None = None
@@ -35,8 +34,7 @@ class Coalescer:
     async def send(self, send: SendRequest) -> Event:
         """Returns the event that a call of its own would have ended with, within `send.timeout_s`."""
         future: asyncio.Future[Event | None] = self._loop.create_future()
-        self._metadata = send.metadata
-        operation = self._queue.add(send.request, send.timeout_s, future, now_s())
+        operation = self._queue.add(send, future, now_s())
         if operation is None:
             return await self._send_call(send)
         self._schedule_flush()
@@ -84,7 +82,7 @@ class Coalescer:
 
     async def _run(self, call: SharedCall) -> None:
         try:
-            event = await self._send_call(SendRequest(self._address, call.request(), call.timeout_s, self._metadata))
+            event = await self._send_call(call.send_to(self._address))
             if isinstance(event, ResponseReceived):
                 call.complete(event.response)
             elif isinstance(event, AttemptFailed):
@@ -99,4 +97,5 @@ class Coalescer:
 
 
 def _with_remaining_time(send: SendRequest, operation: CoalescedOperation) -> SendRequest:
-    return SendRequest(send.address, send.request, max(ATTEMPT_S_MIN, operation.deadline - now_s()), send.metadata)
+    timeout_s = max(ATTEMPT_S_MIN, operation.deadline - now_s())
+    return SendRequest(send.address, send.request, timeout_s, send.metadata, silence_s=send.silence_s)

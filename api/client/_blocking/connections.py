@@ -4,6 +4,7 @@ A signal handler may call the client while the thread that it has interrupted ho
 So the locks are reentrant, and such a handler never waits for another thread, which may need them.
 """
 
+import _thread
 import concurrent.futures
 import inspect
 import os
@@ -15,7 +16,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any, NamedTuple, TypeVar, cast
+from weakref import ref
 
 import grpc
 
@@ -43,10 +46,12 @@ from .._core.window import LIMITS_BY_LANE, Traffic
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
+from .._transport.direct_socket import no_answer
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from . import greenlets
 from .direct_calls import SIGNAL_DELAY_S_MAX, RequestInFlight, call_directly, send_directly
+from .watchdog import Watchdog
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
@@ -98,6 +103,7 @@ class BlockingConnections:
         self._pool = ChannelPool(tls, partial(connect, self._config))
         self._direct = DirectPool(config=self._config, routing=self._routing, tls=tls)
         self._watches = WatchMultiplexer()
+        self._watchdog = Watchdog(host=ref(self), routing=self._routing, now=now_s)
         self._traffic = Traffic(now_s)
         self._background: BlockingRepeater | None = None
         self._stream_thread: int | None = None
@@ -217,7 +223,7 @@ class BlockingConnections:
         authorized = send if self._tokens is None else self._tokens.authorize(send)
         if not isinstance(authorized, SendRequest):
             return None
-        sent_at, outcome = now_s(), send_directly(self._direct, authorized, self._config)
+        sent_at, outcome = now_s(), send_directly(self._direct, authorized, self._config, self._watchdog)
         return RequestAhead(authorized, sent_at, outcome) if isinstance(outcome, RequestInFlight) else None
 
     def _event_of(self, ahead: RequestAhead) -> Event:
@@ -250,8 +256,10 @@ class BlockingConnections:
         return outcome
 
     def _attempt(self, send: SendRequest) -> Event:
-        if self._pid == os.getpid() and (event := call_directly(self._direct, send, self._config)) is not None:
-            return event
+        event = call_directly(self._direct, send, self._config, self._watchdog) if self._pid == os.getpid() else None
+        return self._attempt_over_grpc(send) if event is None else event
+
+    def _attempt_over_grpc(self, send: SendRequest) -> Event:
         if type(send.request) is WatchRequest:
             run, attempt = self._run_stream, (threading.get_ident(), 0.0, self._cancel_stream)
         else:
@@ -271,12 +279,61 @@ class BlockingConnections:
         with self._lock:
             opened = self._pool.opened.get(send.address) or self._pool.open(send.address)
         stub = opened.stubs[type(send.request)]
+        abandon = partial(self._close_channel, send.address, opened)
+        is_watched = False
         try:
-            return ResponseReceived(stub(send.request, timeout=send.timeout_s, metadata=send.metadata))
+            is_watched = send.silence_s < inf and self._watchdog.watch(send, abandon)
+            timeout_s = send.timeout_s if is_watched else min(send.timeout_s, send.silence_s)
+            response = stub(send.request, timeout=timeout_s, metadata=send.metadata)
+        except grpc.RpcError:
+            if is_watched and not self._watchdog.forget(abandon):
+                return no_answer()
+            raise
         except ValueError:
             if self._pool.opened.get(send.address) is opened:
                 raise
             return AttemptFailed(error_for(Reason.NO_ENDPOINT, "the connection was closed before the request was sent"))
+        finally:
+            self._watchdog.forget(abandon)
+        self._watchdog.record_answer(send.address)
+        return ResponseReceived(response)
+
+    def _close_channel(self, address: str, opened: BlockingChannel) -> None:
+        """Nothing else ends a blocking call. A future could be cancelled, but gRPC would start a thread for each."""
+        attempt = (threading.get_ident(), ATTEMPT_PATIENCE_S, self._disconnect)
+        try:
+            FORKS.enter(attempt)
+            if self._pool.opened.get(address) is opened:
+                self._pool.opened.pop(address, None)
+            opened.channel.close()
+        finally:
+            FORKS.leave(attempt)
+
+    def run_later(self, seconds: float, step: Callable[[], None]) -> bool:
+        pid = self._pid
+
+        def run() -> None:
+            time.sleep(seconds)
+            if pid == os.getpid():  # a fork copies greenlets
+                step()
+
+        if sys.is_finalizing():
+            return False
+        try:
+            greenlets.check_streams_work()  # under eventlet, nothing runs during a gRPC call
+            _thread.start_new_thread(run, ())  # `threading` takes locks, which a signal handler must not
+        except RuntimeError:
+            return False
+        return True
+
+    def start_probe(self, probe: Callable[[], None]) -> None:
+        self.run_later(0.0, probe)
+
+    def send_probe(self, send: SendRequest) -> Event:
+        try:
+            return self._attempt_over_grpc(send)
+        except (ValueError, RuntimeError):  # from `check_usable`, which the watched call raises to the application
+            return no_answer()
 
     def _run_stream(self, send: SendRequest) -> Event:
         """Passes the messages of `watches`, for as long as they need the stream. Raises grpc.RpcError.

@@ -4,14 +4,17 @@ So no thread reads for another one, a signal handler can make a call in the midd
 call only closes its connection, which also cancels the request at the node.
 """
 
+from math import inf
 from typing import Any
 
 from ..._internal.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from .._core.calls import Event, SendRequest
 from .._core.config import ClientConfig
+from .._core.liveness import PING_SHARE, is_silent
 from .._transport.channels import now_s
 from .._transport.direct_pool import DirectPool
 from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
+from .watchdog import Watchdog
 
 SIGNAL_DELAY_S_MAX = 0.5
 """A signal that one of gRPC's threads receives, or that comes just before a wait, does not end the main thread's wait.
@@ -21,13 +24,22 @@ Its handler runs only after it."""
 class RequestInFlight:
     """A request that is on its way. If `result` is not called, its connection closes when this is freed."""
 
-    __slots__ = ("_address", "_config", "_deadline", "_parse", "_pool", "_socket")
+    __slots__ = ("_config", "_deadline", "_parse", "_pool", "_send", "_socket", "_watchdog")
 
     def __init__(
-        self, *, pool: DirectPool, address: str, taken: DirectSocket, parse: Any, deadline: float, config: ClientConfig
+        self,
+        *,
+        pool: DirectPool,
+        send: SendRequest,
+        taken: DirectSocket,
+        parse: Any,
+        deadline: float,
+        config: ClientConfig,
+        watchdog: Watchdog,
     ) -> None:
         self._pool = pool
-        self._address = address
+        self._send = send
+        self._watchdog = watchdog
         self._socket = taken
         self._parse = parse
         self._deadline = deadline
@@ -45,49 +57,59 @@ class RequestInFlight:
         except (OSError, InvalidFrame) as error:
             if not is_of_the_connection(error):
                 raise
-            self._pool.record_failure(self._address, taken)
+            self._pool.record_failure(self._send.address, taken)
             return connection_lost(error)
         else:
             return event
         finally:
             if is_reusable:
-                self._pool.give_back(self._address, taken)
+                self._pool.give_back(self._send.address, taken)
             else:
                 taken.close()
 
     def _receive(self, taken: DirectSocket) -> tuple[Event, bool]:
         """The event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
-        now = began_at = received_at = now_s()
-        is_ending = has_pinged = False
+        send, config = self._send, self._config
+        now = began_at = now_s()
+        sent_at = received_at = self._deadline - send.timeout_s
+        pinged_at = inf
+        is_ending = False
+        step_s = min(SIGNAL_DELAY_S_MAX, PING_SHARE * send.silence_s)
         while True:
             left_s = self._deadline - now
-            wait_s = SIGNAL_DELAY_S_MAX if left_s > SIGNAL_DELAY_S_MAX else max(0.0, left_s)
+            wait_s = step_s if left_s > step_s else max(0.0, left_s)
             has_received = taken.wait_readable(wait_s) and taken.read()
             while has_received and (frame := taken.reader.take()) is not None:
                 number, kind, _, _, body = frame
                 if kind in (RESPONSE, ERROR) and number == taken.last_number:
                     event = taken.event_of(kind, body, self._parse)
-                    return event, not (is_ending or has_pinged or taken.reader.unread_bytes)
+                    return event, not (is_ending or pinged_at < inf or taken.reader.unread_bytes)
                 if kind == GOODBYE and number < taken.last_number:
                     return not_accepted("the node is closing it"), False
                 if kind not in (GOODBYE, PONG):
                     raise InvalidFrame(f"a frame of kind {kind} for call {number} was not expected")
-                is_ending, has_pinged = is_ending or kind == GOODBYE, False
+                is_ending, pinged_at = is_ending or kind == GOODBYE, inf
             now = now_s()
-            # If this thread is late, a large response may wait in the socket. Reading it takes several steps.
-            if now >= self._deadline and not (has_received and now < began_at + SIGNAL_DELAY_S_MAX):
-                self._pool.record_failure(self._address, taken)
-                return no_answer(), False
-            if has_received or is_ending:  # after its GOODBYE a node answers no PING
+            if has_received:
                 received_at = now
-            elif has_pinged and now - received_at >= self._config.keepalive_timeout_s:
+            quiet_s = now - received_at
+            ping_age_s = inf if is_ending else now - pinged_at  # after its GOODBYE a node answers no PING
+            # If this thread is late, a large response may wait in the socket. Reading it takes several steps.
+            is_late = now >= self._deadline and not (has_received and now < began_at + SIGNAL_DELAY_S_MAX)
+            is_unheard = is_silent(send.silence_s, quiet_s=quiet_s, ping_age_s=ping_age_s)
+            if is_late or is_unheard or self._watchdog.is_cut_off(send, sent_at, now):
+                self._pool.record_failure(self._send.address, taken)
+                return no_answer(), False
+            if min(now - pinged_at, quiet_s - config.keepalive_s) >= config.keepalive_timeout_s:
                 raise ConnectionAbortedError("the node does not respond")
-            elif not has_pinged and now - received_at >= self._config.keepalive_s:
-                has_pinged, received_at = True, now
+            if pinged_at == inf and not is_ending and quiet_s >= min(config.keepalive_s, PING_SHARE * send.silence_s):
+                pinged_at = now
                 taken.write(encode_frame(PING))
 
 
-def send_directly(pool: DirectPool, send: SendRequest, config: ClientConfig) -> RequestInFlight | Event | None:
+def send_directly(
+    pool: DirectPool, send: SendRequest, config: ClientConfig, watchdog: Watchdog
+) -> RequestInFlight | Event | None:
     """Sends a request without waiting for its response. Returns None if it must use gRPC, and an event if it failed."""
     now = now_s()
     if (taken := pool.take(send.address, now)) is None:
@@ -100,7 +122,7 @@ def send_directly(pool: DirectPool, send: SendRequest, config: ClientConfig) -> 
     unsent = b"?"
     try:
         unsent = taken.write(taken.request_frame(method[0], body, send.timeout_s, send.metadata))
-        while unsent and (left_s := deadline - now_s()) > 0:
+        while unsent and (left_s := min(deadline, now + send.silence_s) - now_s()) > 0:
             taken.wait_writable(min(left_s, SIGNAL_DELAY_S_MAX))
             unsent = taken.write(unsent)
     except OSError as error:
@@ -115,13 +137,13 @@ def send_directly(pool: DirectPool, send: SendRequest, config: ClientConfig) -> 
         pool.record_failure(send.address, taken)
         return not_accepted("the node reads nothing")
     return RequestInFlight(
-        pool=pool, address=send.address, taken=taken, parse=method[1], deadline=deadline, config=config
+        pool=pool, send=send, taken=taken, parse=method[1], deadline=deadline, config=config, watchdog=watchdog
     )
 
 
-def call_directly(pool: DirectPool, send: SendRequest, config: ClientConfig) -> Event | None:
+def call_directly(pool: DirectPool, send: SendRequest, config: ClientConfig, watchdog: Watchdog) -> Event | None:
     """Returns the response or the error, within `send.timeout_s`. None if the request must use gRPC."""
-    sent = send_directly(pool, send, config)
+    sent = send_directly(pool, send, config, watchdog)
     return sent.result() if isinstance(sent, RequestInFlight) else sent
 
 

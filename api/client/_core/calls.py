@@ -1,6 +1,6 @@
 """State machines for the calls of a client: events in, effects out, no I/O.
 
-A call sends its request to the best endpoint, with an attempt timeout that is shorter than its deadline. After a
+A call sends its request to the best endpoint, and waits while that node works (_async/watchdog.py). After a
 failure its `RetryState` decides whether it tries again. A first attempt at the known leader skips all
 that concerns failures. The clients carry out the effects. See docs/reference/python.md.
 """
@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 from msgspec import Struct
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
-from ..._internal.backoff import longest_pause_s, transfer_allowance_s
+from ..._internal.backoff import REFUSALS_KEY, longest_pause_s, transfer_allowance_s
 from ..._internal.proximity import Proximity
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for, number_in
@@ -34,7 +34,7 @@ from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
 from .earlier_patterns import fall_back_to_pcre
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
-from .routing import PartitionState, Routing
+from .routing import LOGGER, PartitionState, Routing
 from .window import Window
 from .wire import record_of
 
@@ -42,6 +42,9 @@ Result = TypeVar("Result")
 
 ATTEMPT_S_MIN = 0.001
 """No attempt is made if less time is left."""
+
+ATTEMPT_S_MAX = 3_600.0
+"""Bounds the attempts of a call without a deadline."""
 
 FAILOVERS_MAX = 4
 """The number of unreachable endpoints after which a call pauses before it tries the next one."""
@@ -84,7 +87,7 @@ class SendRequest(Struct):
     """Effect: send `request` to `address`. ResponseReceived or AttemptFailed must follow within `timeout_s`.
 
     `metadata` names the client's cluster. `may_coalesce` is true if a quick answer is expected. Then the request may
-    share a Batch with other requests.
+    share a Batch with other requests. The attempt fails early if the node shows no sign of working for `silence_s`.
     """
 
     address: str
@@ -92,6 +95,7 @@ class SendRequest(Struct):
     timeout_s: float
     metadata: Sequence[tuple[str, str]] = ()
     may_coalesce: bool = False
+    silence_s: float = inf
 
 
 @dataclass(slots=True)
@@ -224,8 +228,8 @@ class Call(ABC, Generic[Result]):
     _rounds = 0
     _known_partition: int | None = None
     _address = ""
-    _was_refused = False
-    """Whether an attempt was refused as OVERLOADED."""
+    _refusals = 0
+    """How many attempts were refused as OVERLOADED."""
     _is_refused = False
     """Whether the last one was."""
     _is_held = False
@@ -240,6 +244,7 @@ class Call(ABC, Generic[Result]):
     _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
     """What handles the outcome of the request in flight, if not `_handle_response` and `_handle_error`."""
     _shares_calls = True
+    _waits_for_node = True
     _other_keys: Sequence[bytes] = ()
     """Those of a transaction, besides its first."""
     _proximity: Proximity | None = None
@@ -281,7 +286,8 @@ class Call(ABC, Generic[Result]):
         return self
 
     def at_nearest_replica(self) -> Self:
-        """Sends a stale read to the nearest replica instead of the leader."""
+        """Sends a stale read to the nearest replica instead of the leader, and to another one if that is slow."""
+        self._waits_for_node = False
         self._proximity = self._context.proximities[type(self._whole_request())]
         return self
 
@@ -307,7 +313,7 @@ class Call(ABC, Generic[Result]):
             self._address, self._kind = state.leader or "", type(request)
             if self._other_keys:
                 self._address = routing.leader_of_most_steps(state, self._other_keys, now)
-            return SendRequest(self._address, request, self._attempt_timeout_s, routing.metadata, self._shares_calls)
+            return self._request_to(self._address, request, self._attempt_timeout_s, timeout_s, self._shares_calls)
         return self._next_step(now)
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
@@ -369,9 +375,12 @@ class Call(ABC, Generic[Result]):
         """
         routing = self._context.routing
         if self._has_time(now):
-            # The timeout does not double: the rest of the time is for the attempt.
             if routing.claim_topology_refresh(now):
-                return self._request_topology(now, self._context.config.attempt_timeout_s)
+                # An outdated topology will do, so the time is kept for the attempt. The first one is indispensable, so
+                # its timeout doubles once all endpoints have failed.
+                first_s = self._context.config.attempt_timeout_s
+                must_wait = self._rounds > 0 and not routing.cluster_id
+                return self._request_topology(now, self._attempt_timeout_s if must_wait else first_s)
             if not routing.cluster_id:
                 return Sleep(min(FIRST_CONTACT_PAUSE_S, self._deadline - now))
             if routing.endpoints_to_check:
@@ -412,15 +421,29 @@ class Call(ABC, Generic[Result]):
         now: float,
         on_response: Callable[[Any, float], Effect[Result]],
         on_error: Callable[[RingholdError, float], Effect[Result]],
-        attempt_timeout_s: float | None = None,
+        fixed_timeout_s: float | None = None,
     ) -> SendRequest:
         self._on_response, self._on_error, self._kind = on_response, on_error, type(request)
         partition = self._partition()
         self._address = self._choose_endpoint(partition, now)
         has_no_failure = not self._tried and not self._has_other_failure
-        timeout_s = min(attempt_timeout_s or self._attempt_timeout_s, self._deadline - now)
+        left_s = self._deadline - now if fixed_timeout_s is None else min(fixed_timeout_s, self._deadline - now)
+        timeout_s = min(fixed_timeout_s or self._attempt_timeout_s, left_s)
         may_coalesce = has_no_failure and self._may_coalesce(partition)
-        return SendRequest(self._address, request, timeout_s, self._context.routing.metadata, may_coalesce)
+        return self._request_to(self._address, request, timeout_s, left_s, may_coalesce)
+
+    def _request_to(
+        self, address: str, request: Message, timeout_s: float, left_s: float, may_coalesce: bool = False
+    ) -> SendRequest:
+        """An attempt that may take `left_s` while its node works, or `timeout_s` if the node is not watched."""
+        routing = self._context.routing
+        metadata = routing.metadata
+        if address not in routing.watched_nodes or not self._waits_for_node:
+            return SendRequest(address, request, timeout_s, metadata, may_coalesce)
+        if self._refusals:
+            metadata = (*metadata, (REFUSALS_KEY, str(self._refusals)))
+        silence_s = timeout_s if timeout_s < left_s else inf
+        return SendRequest(address, request, min(left_s, ATTEMPT_S_MAX), metadata, may_coalesce, silence_s)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
         routing = self._context.routing
@@ -442,6 +465,7 @@ class Call(ABC, Generic[Result]):
         If the attempt ran out of time, the next one may take twice as long: repeated attempts would add to the load of
         a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
         """
+        self._log_retry(self._address, error, now)
         self._is_refused = error.reason == Reason.OVERLOADED
         has_timed_out = error.reason in UNANSWERED
         self._needs_budget = self._is_refused or has_timed_out
@@ -465,13 +489,18 @@ class Call(ABC, Generic[Result]):
             self._tried.clear()
         return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
 
+    def _log_retry(self, address: str, error: RingholdError, now: float) -> None:
+        method = self._kind.__name__.removesuffix("Request")
+        left_s = max(0.0, self._deadline - now)
+        LOGGER.debug("%s failed at %s with %s; %.2f s left for retries", method, address, error.reason, left_s)
+
     def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
         """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
         budget, retry_after_ms = self._context.retry_budget, number_in(error.details, "retry_after_ms") or 0
         if self._window is not None:
             self._window.record_refusal(now)
-        if not self._was_refused:
-            self._was_refused = True
+        self._refusals += 1
+        if self._refusals == 1:
             budget.record_refused_call(now)
         if self._is_out_of_budget(now):
             if not self._is_held:

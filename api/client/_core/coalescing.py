@@ -18,12 +18,10 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Protocol
 
-from google.protobuf.message import Message
-
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS
-from .calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived
+from .calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived, SendRequest
 from .config import ClientConfig
 from .wire import error_in
 
@@ -51,7 +49,7 @@ class CoalescedOperation:
     the caller sends it as a call of its own.
     """
 
-    request: Any
+    send: SendRequest
     kind: str
     deadline: float
     future: OperationFuture
@@ -100,12 +98,17 @@ class SharedCall:
 
     operations: Sequence[CoalescedOperation]
     timeout_s: float
+    silence_s: float
+
+    def send_to(self, address: str) -> SendRequest:
+        metadata = self.operations[-1].send.metadata
+        return SendRequest(address, self.request(), self.timeout_s, metadata, silence_s=self.silence_s)
 
     def request(self) -> kv_pb2.BatchRequest:
         request = kv_pb2.BatchRequest()
         add = request.operations.add
         for operation in self.operations:
-            getattr(add(), operation.kind).CopyFrom(operation.request)
+            getattr(add(), operation.kind).CopyFrom(operation.send.request)
         return request
 
     def complete(self, response: kv_pb2.BatchResponse) -> None:
@@ -150,16 +153,17 @@ class CoalescingQueue:
         """Seconds until the oldest batch is sent regardless of the threshold. Infinite if no batch waits."""
         return self._batches[0].opened_at + self._wait_s_max - now if self._batches else inf
 
-    def add(self, request: Message, timeout_s: float, future: OperationFuture, now: float) -> CoalescedOperation | None:
+    def add(self, send: SendRequest, future: OperationFuture, now: float) -> CoalescedOperation | None:
         """Queues an operation; `future` receives its result. Returns None if it must be sent alone, at once."""
+        request = send.request
         size = request.ByteSize()
         if size > self._config.coalesced_operation_bytes_max:
             return None
         kind = OPERATION_KINDS[type(request)]
-        batch = self._batch_with_room(size, self._attempt_s(timeout_s), now)
+        batch = self._batch_with_room(size, self._attempt_s(min(send.timeout_s, send.silence_s)), now)
         if kind != "get" and not batch.claim_ids(request):
             return None
-        operation = CoalescedOperation(request, kind, now + timeout_s, future)
+        operation = CoalescedOperation(send, kind, now + send.timeout_s, future)
         batch.operations.append(operation)
         batch.size_bytes += size
         return operation
@@ -216,11 +220,17 @@ class CoalescingQueue:
         return opened
 
     def _shared_call(self, operations: Sequence[CoalescedOperation], attempt_s: float, now: float) -> SharedCall:
-        """Its timeout is what the queue has left of the attempt, and ends at the latest deadline at most."""
+        """Its timeout is what the queue has left of the attempt, and ends at the latest deadline at most.
+
+        A working node gets half of the time until the earliest deadline, because all operations wait for the slowest.
+        """
         for operation in operations:
             operation.is_sent = True
+        patience_s = (min(operation.deadline for operation in operations) - now) / 2
+        if patience_s > attempt_s and operations[0].send.silence_s < inf:
+            return SharedCall(operations, patience_s, operations[0].send.silence_s)
         needed_s = max(operation.deadline for operation in operations) - now
-        return SharedCall(operations, max(ATTEMPT_S_MIN, min(attempt_s, needed_s)))
+        return SharedCall(operations, max(ATTEMPT_S_MIN, min(attempt_s, needed_s)), inf)
 
 
 def event_for_call_error(operation: CoalescedOperation, error: RingholdError) -> Event | None:

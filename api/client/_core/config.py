@@ -8,18 +8,27 @@ from ...errors import InvalidRequest, Reason
 MIB = 1024 * 1024
 
 
+class DefaultSeconds(float):
+    """A default that can be told from the same number when the application passes it."""
+
+
+ATTEMPT_TIMEOUT_S = DefaultSeconds(1.0)
+BULK_ATTEMPT_TIMEOUT_S = DefaultSeconds(3.0)
+
+
 @dataclass(frozen=True, slots=True)
 class ClientConfig:
     """Timeouts and limits of a client. The defaults suit a cluster in one data centre."""
 
-    attempt_timeout_s: float = 1.0
+    attempt_timeout_s: float = ATTEMPT_TIMEOUT_S
     """The timeout for the first attempt at a Get, Set or Delete. It doubles after each attempt that times out.
 
-    A higher value lets a hung node delay calls for longer. A lower value discards slow responses. The retry
-    of a large request gets another second for every 256 KiB.
+    By default, it only limits how long the node may be silent: the client waits for a working node until the call's
+    deadline. If you set this or `bulk_attempt_timeout_s`, both limit the whole attempt. A higher value lets a hung node
+    delay calls for longer. The retry of a large request gets another second for every 256 KiB.
     """
 
-    bulk_attempt_timeout_s: float = 3.0
+    bulk_attempt_timeout_s: float = BULK_ATTEMPT_TIMEOUT_S
     """Like `attempt_timeout_s`, for a batch, a page of a query, or a request that involves all nodes."""
 
     backoff_s_min: float = 0.02
@@ -150,3 +159,8 @@ class ClientConfig:
             object.__setattr__(self, each.name, value)
             if value < 0:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{each.name} is {value}, it must not be negative")
+
+
+def has_fixed_attempts(config: ClientConfig) -> bool:
+    """Whether the application has set an attempt timeout."""
+    return not (type(config.attempt_timeout_s) is type(config.bulk_attempt_timeout_s) is DefaultSeconds)

@@ -36,7 +36,6 @@ from .calls import (
     Result,
     SegmentCall,
     SendAll,
-    SendRequest,
 )
 from .page_routes import AnyPageRequest, DirectedPageCall, directing_key, observe_claims
 from .split_batch import NODE_LIMITS
@@ -80,7 +79,6 @@ class PageCall(ReadCall[Result]):
 
     lane = "queries"
     _is_small = False
-    _refusals = 0
 
     def __init__(
         self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
@@ -132,9 +130,10 @@ class PageCall(ReadCall[Result]):
         request: Any = type(self._query)()
         request.CopyFrom(self._query)
         request.shares = len(self._leaders) + len(self._shares)
-        timeout_s = min(self._share_timeout_s, (self._deadline - now) / 3)  # the rest is for a gateway
-        metadata = self._context.routing.metadata
-        return SendAll([SendRequest(leader, request, timeout_s, metadata) for leader in self._leaders])
+        self._kind = type(request)
+        left_s = self._deadline - now
+        timeout_s = min(self._share_timeout_s, left_s / 3)  # the rest is for a gateway
+        return SendAll([self._request_to(leader, request, timeout_s, left_s) for leader in self._leaders])
 
     def _attempt(self, now: float) -> Effect[Result]:
         return self._ask_leaders(now) if self._leaders else super()._attempt(now)
@@ -169,13 +168,14 @@ class PageCall(ReadCall[Result]):
         """A gateway would ask the same busy leaders, and the others again. Each share is of a moment in the call."""
         reasons = {each.reason for each in errors.values()}
         if reasons == {Reason.OVERLOADED}:
-            self._leaders, self._kind = list(errors), type(self._query)
+            self._leaders = list(errors)
             self._share_timeout_s *= 2
-            self._refusals += 1
-            if self._refusals == REFUSALS_MAX:
+            if self._refusals + 1 == REFUSALS_MAX:
                 self._leaders = ()
                 self._tried.update(errors)
             return self._handle_error(errors[self._address], now)
+        for leader, error in errors.items():
+            self._log_retry(leader, error, now)
         budget = self._context.retry_budget
         budget.failures += 1
         self._is_refused, self._needs_budget = False, not reasons.isdisjoint(UNANSWERED)

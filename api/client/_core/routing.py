@@ -3,6 +3,7 @@
 Every node answers for every key, so outdated information costs an extra hop and never gives a wrong answer.
 """
 
+import logging
 import random
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,8 +27,11 @@ from ...errors import (
 from ...limits import Limits
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header
-from .config import ClientConfig
+from .config import ClientConfig, has_fixed_attempts
 from .earlier_nodes import is_of_first_release
+
+LOGGER = logging.getLogger("ringhold.client")
+"""Log only addresses, names and numbers. Requests, headers and error messages can contain values or tokens."""
 
 GONE = (cluster_pb2.LIVENESS_DEAD, cluster_pb2.LIVENESS_LEFT)
 UNRESPONSIVE = (*GONE, cluster_pb2.LIVENESS_SUSPECT)
@@ -109,6 +113,8 @@ class Routing:
         """Whether a node has answered at its own address. A client behind a load balancer must not try their IPs."""
         self.nodes: Mapping[str, KnownNode] = {}
         """The serving nodes by their gRPC addresses."""
+        self.watched_nodes: Collection[str] = ()
+        """The endpoints that attempts wait for while they work. Behind a load balancer, pings may reach other nodes."""
         self.cluster_id = ""
         self.feature_level = 0
         """The highest that a topology has named."""
@@ -253,11 +259,12 @@ class Routing:
         is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
         if is_current:
-            self._addresses = tuple(dict.fromkeys((*self._endpoints, *serving.values())))
+            self._set_addresses(tuple(dict.fromkeys((*self._endpoints, *serving.values()))))
             self.nodes = {
                 address: KnownNode(self.cluster_id, topology.nodes[at].id, topology.nodes[at].http_address)
                 for at, address in serving.items()
             }
+            self.watched_nodes = () if has_fixed_attempts(self._config) else self.nodes
             self._alternatives = {each[0]: each[1] for each in ways.values() if len(each) > 1}
             kept = {*self._addresses, *self._alternatives.values()}
             self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in kept}
@@ -287,6 +294,11 @@ class Routing:
             if partition.log_time_ms > state.log_time_ms:
                 state.log_time_ms, state.observed_at = partition.log_time_ms, now
         self._leaders = tuple(dict.fromkeys([state.leader or "" for state in self._partitions]))
+
+    def _set_addresses(self, addresses: Sequence[str]) -> None:
+        if addresses != self._addresses:
+            LOGGER.debug("the endpoints are now %s", ", ".join(addresses))
+        self._addresses = addresses
 
     def _ways_to(self, node: cluster_pb2.Node) -> Sequence[str]:
         """The addresses of a node, the best first: that with fewer failures, and its IP address if it has a new one.
@@ -343,6 +355,12 @@ class Routing:
         """Records that some partition is not led by the known node. The topology will be requested."""
         self._is_outdated = True
 
+    def observe_leaderless(self, partitions: Collection[int]) -> None:
+        """Records that a node knows no leader of these partitions, so that their calls share no request with others."""
+        for number, state in enumerate(self._partitions):
+            if number in partitions:
+                state.is_failing = True
+
     def observe_log_time(self, partition: int, value_ms: int, now: float) -> None:
         """Records a log time that came from the leader of the partition."""
         if not value_ms or partition >= len(self._partitions):
@@ -360,6 +378,7 @@ class Routing:
             self._partitions[partition].is_failing = isinstance(error, Unavailable | InDoubt)
         if error.reason in NO_QUORUM_ERRORS:
             self._without_quorum_until[address] = now + self._config.no_quorum_backoff_s
+            LOGGER.debug("avoiding %s for %.1f s: it has no quorum", address, self._config.no_quorum_backoff_s)
             self._is_outdated = True
 
     def log_time_ms(self, partition: int | None, now: float) -> int | None:
@@ -372,7 +391,8 @@ class Routing:
         if not self._reaches_nodes:
             self._reaches_nodes = address in self.nodes
         if self._backoffs or self._unresponsive:
-            self._backoffs.pop(address, None)
+            if self._backoffs.pop(address, None) is not None:
+                LOGGER.debug("%s answers again", address)
             self._unresponsive.discard(address)
 
     def mark_unreachable(self, address: str, now: float) -> None:
@@ -386,11 +406,12 @@ class Routing:
         shortest_s, longest_s = self._config.endpoint_backoff_s_min, self._config.endpoint_backoff_s_max
         backoff_s = longest_pause_s(backoff.failures - 1, shortest_s, longest_s)
         backoff.until = now + backoff_s * self._rng.uniform(0.5, 1.0)
+        LOGGER.debug("avoiding %s for %.1f s: it does not serve", address, backoff.until - now)
         self._is_outdated = True
         self._unchecked.discard(address)
         other = self._alternatives.get(address)
         if other is not None and other not in self._addresses:  # no node may be left to send a topology
-            self._addresses = (*self._addresses, other)
+            self._set_addresses((*self._addresses, other))
 
     def mark_foreign(self, address: str, error: ClusterMismatch, now: float) -> None:
         """Records that the endpoint belongs to another cluster.

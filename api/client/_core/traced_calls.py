@@ -50,7 +50,7 @@ class TracedCall(Generic[Result]):
         # A shared call has the headers of only one of its operations.
         may_coalesce = effect.may_coalesce and not span.get_span_context().trace_flags.sampled
         metadata = (*effect.metadata, *headers_of(span).items())
-        return SendRequest(effect.address, effect.request, effect.timeout_s, metadata, may_coalesce)
+        return SendRequest(effect.address, effect.request, effect.timeout_s, metadata, may_coalesce, effect.silence_s)
 
 
 class CallTracer:

@@ -72,6 +72,8 @@ class UsageCall(AnyReleaseCall[Usage]):
     _counted: Mapping[str, int] = MappingProxyType({})
     """By node. If one has answered too late, the next begins a count of its own."""
     _counter = ""
+    _waits_for_node = False
+    """The node reports its progress at the end of each attempt."""
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Usage]:
         counted = number_in(error.details, "counted") if error.reason == Reason.INCOMPLETE else None

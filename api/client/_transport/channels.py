@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import grpc
+from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -46,6 +47,9 @@ METHODS: Final[Mapping[type[Message], RemoteMethod]] = {
 }
 """The methods by the type of their request."""
 
+PING_METHOD = RemoteMethod("/grpc.health.v1.Health/Check", Empty, is_stream=False)
+"""The event loop of every release answers this without a token. Only the arrival of the answer matters."""
+
 now_s = system.now_s
 
 
@@ -64,9 +68,10 @@ def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
 
 def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
     """The stub of each method on a channel, by request type."""
+    methods: Mapping[type[Message], RemoteMethod] = {**METHODS, Empty: PING_METHOD}
     return {
         request: (channel.stream_stream if method.is_stream else channel.unary_unary)(
             method.path, request.SerializeToString, method.response.FromString
         )
-        for request, method in METHODS.items()
+        for request, method in methods.items()
     }

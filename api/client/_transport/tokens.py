@@ -39,7 +39,7 @@ class TokenSupply:
         combined = self._combined
         if combined[0] is not send.metadata or combined[1] is not token:
             combined = self._combined = (send.metadata, token, (*token, *send.metadata))
-        return SendRequest(send.address, send.request, send.timeout_s, combined[2], send.may_coalesce)
+        return SendRequest(send.address, send.request, send.timeout_s, combined[2], send.may_coalesce, send.silence_s)
 
     def after(self, sent: SendRequest, event: Event, sent_at: float) -> SendRequest | Event:
         """The event, or the request to send instead if the node has refused the token and there is a new one."""
@@ -57,7 +57,7 @@ class TokenSupply:
             self._new_tokens_refused = 0
             return event if self._failure is None else self._denied(event.error.message)
         timeout_s = max(ATTEMPT_S_MIN, sent_at + sent.timeout_s - now_s())
-        return SendRequest(sent.address, sent.request, timeout_s, (*self._credentials, *rest))
+        return SendRequest(sent.address, sent.request, timeout_s, (*self._credentials, *rest), silence_s=sent.silence_s)
 
     def _renew(self) -> None:
         self._fetched_at = now_s()

@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY
+from ....api._internal.backoff import REFUSALS_KEY
+from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY, number_in
 from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
@@ -37,6 +38,11 @@ class Caller(msgspec.Struct):
     def release(self) -> str:
         """The release that the client reports, or an empty string."""
         return str(dict(self.headers).get(CLIENT_RELEASE_KEY, ""))
+
+    @property
+    def refusals(self) -> int:
+        """How often the client says that this call was refused as OVERLOADED."""
+        return number_in({name: str(value) for name, value in self.headers if name == REFUSALS_KEY}, REFUSALS_KEY) or 0
 
     @property
     def is_earlier_client(self) -> bool:

@@ -23,9 +23,13 @@ BYTES_PER_COST = 256
 
 WAIT_S_PER_ROOT = 0.25
 WAIT_S_MAX = 1.0
-"""A request may expect to wait for `WAIT_S_PER_ROOT` times the root of its timeout, at most for this long. Clients
-double the timeout of a refused request, which so gets in before new ones. Higher: fewer bursts are refused, and the
-node needs longer to recover."""
+"""A request may expect to wait for `WAIT_S_PER_ROOT` times the root of its timeout, at most for this long. Higher:
+fewer bursts are refused, and the node needs longer to recover."""
+
+WAIT_S_PER_REFUSAL = 0.15
+REFUSALS_MAX = 5
+"""Each earlier refusal lets a request wait longer, so that it gets in before new ones. Clients with fixed attempt
+timeouts report no refusals, and double the timeout instead."""
 
 TINY_BYTES_MAX = 512
 TINY_WRITES_WAITING = 512
@@ -77,6 +81,16 @@ class WaitingRequest:
     turn_has_come: "asyncio.Future[None]"
 
 
+def allowed_wait_s(timeout_s: float, refusals: int) -> float:
+    """The longest expected wait with which a request is accepted.
+
+    >>> allowed_wait_s(4.0, 0), allowed_wait_s(4.0, 2), allowed_wait_s(60.0, 99)
+    (0.5, 0.8, 1.75)
+    """
+    first_s = min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s)))
+    return first_s + WAIT_S_PER_REFUSAL * min(refusals, REFUSALS_MAX)
+
+
 class Lane:
     """Admits one kind of request. Each one for which `try_start` or `wait` has succeeded must `finish`.
 
@@ -114,11 +128,11 @@ class Lane:
         self._bytes.used += size
         return True
 
-    async def wait(self, size: int, caller: str, timeout_s: float) -> None:
+    async def wait(self, size: int, caller: str, timeout_s: float, refusals: int = 0) -> None:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
         queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
-        self._check_wait(size, queue, timeout_s)
+        self._check_wait(size, queue, allowed_wait_s(timeout_s, refusals))
         future = asyncio.get_running_loop().create_future()
         request = WaitingRequest(caller, size, now + WAITED_SHARE_MAX * timeout_s, future)
         self._add(request, queue)
@@ -133,14 +147,14 @@ class Lane:
         finally:
             self.waited_s += self._clock.now() - now
 
-    def check_unreceived(self, caller: str, timeout_s: float) -> None:
+    def check_unreceived(self, caller: str, timeout_s: float, refusals: int = 0) -> None:
         """Raises Overloaded if a request that has not been received would have to wait for too long.
 
         Its size is unknown. So a caller for which a tiny write waits is not refused, while another such write may wait.
         """
         queue = self._callers.get(caller)
         if queue is not None and not (queue.tiny_count and self._has_room_for_tiny()):
-            self._check_delay(1, queue, timeout_s)
+            self._check_delay(1, queue, allowed_wait_s(timeout_s, refusals))
 
     def finish(self, size: int, started_at: float) -> None:
         cost = 1 + size // BYTES_PER_COST
@@ -150,21 +164,21 @@ class Lane:
             self.concurrency.record(cost, self._clock.now() - started_at)
             self._start_next()
 
-    def _check_wait(self, size: int, queue: CallerQueue, timeout_s: float) -> None:
+    def _check_wait(self, size: int, queue: CallerQueue, wait_s_max: float) -> None:
         """Raises Overloaded if a request may not wait."""
         if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
             raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
         if size > TINY_BYTES_MAX or not self._has_room_for_tiny():
-            self._check_delay(1 + size // BYTES_PER_COST, queue, timeout_s)
+            self._check_delay(1 + size // BYTES_PER_COST, queue, wait_s_max)
 
     def _has_room_for_tiny(self) -> bool:
         return self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
 
-    def _check_delay(self, cost: int, queue: CallerQueue, timeout_s: float) -> None:
+    def _check_delay(self, cost: int, queue: CallerQueue, wait_s_max: float) -> None:
         """Raises Overloaded. While its caller's others wait, each caller gets as many turns."""
         others = len(self._callers) - bool(queue.cost)
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
-        if wait_s > min(WAIT_S_MAX, WAIT_S_PER_ROOT * sqrt(max(0.0, timeout_s))):
+        if wait_s > wait_s_max:
             raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
 
     def _add(self, request: WaitingRequest, queue: CallerQueue) -> None:

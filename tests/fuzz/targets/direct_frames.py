@@ -103,14 +103,17 @@ def ignore(*_: object) -> None:
     pass
 
 
+NO_WATCHDOG = SimpleNamespace(is_cut_off=ignore)
+
+
 def call_blocking(pool, send: SendRequest) -> list[object]:
-    return [call_directly(pool, send, ClientConfig())]
+    return [call_directly(pool, send, ClientConfig(), NO_WATCHDOG)]
 
 
 async def call_in_tasks(pool, send: SendRequest) -> list[object]:
     errors = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["exception"]))
-    link = DirectLink(pool=pool, address=send.address, taken=pool.take(), config=ClientConfig())
+    link = DirectLink(pool=pool, address=send.address, taken=pool.take(), config=ClientConfig(), watchdog=NO_WATCHDOG)
     events = await asyncio.gather(*filter(None, [link.send(send) for _ in range(3)]))
     link.close()
     if errors:

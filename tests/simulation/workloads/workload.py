@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from ringhold.api._internal.wire import commands
 from ringhold.api.client._async.flow import run_in_flow
+from ringhold.api.client._async.watchdog import AsyncWatchdog
 from ringhold.api.client._core.calls import (
     AllEnded,
     AttemptFailed,
@@ -102,6 +103,7 @@ class WorkloadClient:
         self._history = history
         self._trace = trace
         self._core = self.new_core()
+        self._watchdogs: dict[object, AsyncWatchdog] = {}
         self._traffic = Traffic(now)
         self._recent_mutations: list[Mutation] = []
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=True)
@@ -400,10 +402,10 @@ class WorkloadClient:
             effect = call.handle(event, self._call_clock())
 
     async def _send(self, send: SendRequest) -> ResponseReceived | AttemptFailed:
-        try:
-            return ResponseReceived(await self._network.call(send.address, send.request, send.timeout_s))
-        except RingholdError as error:
-            return AttemptFailed(error)
+        routing = self._core.routing  # scripts replace the core
+        if routing not in self._watchdogs:
+            self._watchdogs[routing] = AsyncWatchdog(host=lambda: self._network, routing=routing, now=self._call_clock)
+        return await self._network.send(send, self._watchdogs[routing])
 
     def _record_start(self, kind: str, subject: bytes) -> None:
         self._history.operation_count += 1

@@ -8,17 +8,22 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from itertools import count
+from math import inf
 from typing import Any
 
 import msgspec
+from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 from google.rpc.status_pb2 import Status
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api._internal.wire.status import from_status, to_status
-from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._async.watchdog import AsyncWatchdog
+from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived, SendRequest
+from ringhold.api.client._core.config import ATTEMPT_TIMEOUT_S, ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
-from ringhold.api.client._transport.channels import METHODS
+from ringhold.api.client._transport.channels import METHODS, PING_METHOD
+from ringhold.api.client._transport.direct_socket import no_answer
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import (
     backups_pb2,
@@ -94,6 +99,8 @@ class CallNetwork:
         for _ in range(2 if network.chance(duplication) else 1):
             if not network.chance(loss):
                 network.after(network.delay_s(), self._arrive, source, address, route, body, answer)
+            else:
+                self._drop(answer)
         async with asyncio.timeout(timeout_s):
             return await answer
 
@@ -102,8 +109,10 @@ class CallNetwork:
         for address, server in list(self.servers.items()):
             if server.process is process:
                 del self.servers[address]
-                if not silently:
-                    for answer in list(server.pending):
+                for answer in list(server.pending):
+                    if silently:
+                        self._drop(answer)
+                    else:
                         self._fail_later(answer, ConnectionLost)
 
     def _arrive(self, source: str, address: str, route: str, body: bytes, answer: "asyncio.Future[bytes]") -> None:
@@ -114,6 +123,13 @@ class CallNetwork:
             self._fail_later(answer, ConnectionRefused)
         elif not self.network.is_blocked(source, server.machine, Channel.CALLS):
             self._serve(source, server, route, body, answer)
+        else:
+            self._drop(answer)
+
+    def _drop(self, answer: "asyncio.Future[bytes]") -> None:
+        """TCP loses a message only with its connection, on which the pings of a client then get no answer either."""
+        if self._cancels:
+            self.network.after(ATTEMPT_TIMEOUT_S, fail, answer, TimeoutError())
 
     def _serve(self, source: str, server: Server, route: str, body: bytes, answer: "asyncio.Future[bytes]") -> None:
         work = server.process.run(asyncio.ensure_future, server.handle(route, body))
@@ -130,8 +146,8 @@ class CallNetwork:
             return
         error = work.exception()
         if error is None and self.network.is_blocked(server.machine, source, Channel.CALLS):
-            return
-        if error is None:
+            self._drop(answer)
+        elif error is None:
             self.network.after(self.network.delay_s(), deliver, answer, work.result())
         elif isinstance(error, WireError):
             self._fail_later(answer, ConnectionRefused)
@@ -247,6 +263,8 @@ class ClientService:
     async def handle(self, route: str, body: bytes) -> bytes:
         """0x00 and the response, or 0x01 and a google.rpc.Status. `route` is the method and the timeout in seconds."""
         method, _, timeout = route.partition(" ")
+        if method == "Check":
+            return b"\x00"
         allowed_s = float(timeout) - min(ANSWER_MARGIN_S, ANSWER_MARGIN_SHARE * float(timeout))
         try:
             # GeneratorExit closes the handlers of a process that has exited.
@@ -295,12 +313,44 @@ class ClientNetwork:
 
     def __init__(self, questions: CallNetwork) -> None:
         self._questions = questions
+        self._probes: set[asyncio.Future[None]] = set()
 
     async def call(self, address: str, request: Any, timeout_s: float) -> Any:
         """The response to a request. Raises the same errors as api/_internal/wire/status.py makes of a gRPC error."""
-        method = METHODS[type(request)]
+        method = PING_METHOD if isinstance(request, Empty) else METHODS[type(request)]
         response = await self._exchange(address, method.path.rpartition("/")[2], request.SerializeToString(), timeout_s)
         return method.response.FromString(response)
+
+    async def send(self, send: SendRequest, watchdog: AsyncWatchdog) -> ResponseReceived | AttemptFailed:
+        """Makes an attempt under the client's real watchdog, whose host is this network."""
+
+        def abandon() -> None:
+            scope.reschedule(0)
+
+        try:
+            async with asyncio.timeout(None) as scope:
+                if send.silence_s < inf:
+                    watchdog.watch(send, abandon)
+                return await self.send_probe(send)
+        except TimeoutError:
+            return no_answer()
+        finally:
+            watchdog.forget(abandon)
+
+    async def send_probe(self, send: SendRequest) -> ResponseReceived | AttemptFailed:
+        try:
+            return ResponseReceived(await self.call(send.address, send.request, send.timeout_s))
+        except RingholdError as error:
+            return AttemptFailed(error)
+
+    def run_later(self, seconds: float, step: Callable[[], None]) -> bool:
+        asyncio.get_running_loop().call_later(seconds, step)
+        return True
+
+    def start_probe(self, probe: Callable[[], Awaitable[None]]) -> None:
+        task = asyncio.ensure_future(probe())
+        self._probes.add(task)
+        task.add_done_callback(self._probes.discard)
 
     async def stream(self, address: str, stream_id: int, watches: WatchMultiplexer) -> None:
         """Carry a stream of watches, as one call for each response. It fails with the first call that fails."""

@@ -1,6 +1,8 @@
 """The state machines of calls: retries, endpoints and final errors. There is no network."""
 
 import random
+from copy import deepcopy
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -20,7 +22,7 @@ from support.client_core import (
     topology,
 )
 
-from ringhold import __version__
+from ringhold import ClientConfig, __version__
 from ringhold.api.client._core.calls import (
     AttemptFailed,
     Call,
@@ -34,10 +36,9 @@ from ringhold.api.client._core.calls import (
 )
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.cluster_operations import CordonNode
-from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client.operations import Delete, Get, Set
 from ringhold.api.client.results import Record
-from ringhold.api.errors import ClusterMismatch, InDoubt, RingholdError, TimedOut, cluster_mismatch
+from ringhold.api.errors import ClusterMismatch, InDoubt, RingholdError, TimedOut, cluster_mismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 AMBIGUOUS = ["NO_ANSWER", "CONNECTION_LOST", "UNKNOWN", "IN_DOUBT"]
@@ -406,7 +407,7 @@ def test_each_attempt_may_take_twice_as_long_as_the_one_before(reason: str) -> N
     """The cluster may be overloaded, and repetitions would add to its load."""
     call = core_with_topology().mutate(Set("k", "v"), 20.0)
     sent, _ = fail_attempts(call, call.start(0.0), error(reason))
-    assert [send.timeout_s for send in sent][:4] == [1.0, 2.0, 4.0, 8.0]
+    assert [send.silence_s for send in sent][:4] == [1.0, 2.0, 4.0, 8.0]
 
 
 def test_attempts_that_fail_early_do_not_extend_the_next_one() -> None:
@@ -415,7 +416,7 @@ def test_attempts_that_fail_early_do_not_extend_the_next_one() -> None:
     effect = call.start(0.0)
     for reason in ("NO_ENDPOINT", "OVERLOADED", "NOT_READY"):
         effect = next_send(call, call.handle(AttemptFailed(error(reason)), 0.0), 0.0)
-        assert effect.timeout_s == 1.0
+        assert min(effect.timeout_s, effect.silence_s) == 1.0
 
 
 def test_a_request_for_the_topology_keeps_its_timeout() -> None:
@@ -427,7 +428,7 @@ def test_a_request_for_the_topology_keeps_its_timeout() -> None:
     assert effect.timeout_s == 1.0
     effect = call.handle(AttemptFailed(error("NO_ANSWER")), 7.0)
     assert isinstance(effect, SendRequest)
-    assert effect.timeout_s == 2.0
+    assert (effect.silence_s, effect.timeout_s) == (2.0, 8.0)
 
 
 def test_final_errors_are_raised_at_once() -> None:
@@ -624,3 +625,41 @@ def test_only_first_attempts_at_the_leader_can_coalesce() -> None:
     elsewhere = core.get(key, None).start(5.1)
     assert isinstance(elsewhere, SendRequest)
     assert (elsewhere.address, elsewhere.may_coalesce) == ("b:1", False)
+
+
+@pytest.mark.parametrize(
+    ("config", "timeout_s"),
+    [
+        (replace(deepcopy(ClientConfig()), direct=False), 10.0),
+        (ClientConfig(attempt_timeout_s=1.0), 1.0),
+        (ClientConfig(bulk_attempt_timeout_s=3.0), 1.0),
+    ],
+)
+def test_an_explicit_attempt_timeout_limits_the_whole_attempt(config: ClientConfig, timeout_s: float) -> None:
+    """Even if it equals the default. A copied default is still a default."""
+    core = new_core(config)
+    core.routing.update_topology(topology(), "a:1", 0.0)
+    call = core.get("k", None)
+    assert next_attempt(call, call.start(0.0), 0.0).timeout_s == timeout_s
+
+
+def test_the_first_contact_outlasts_slow_endpoints() -> None:
+    """If each endpoint needs 1.5 s for the topology, the call still gets one."""
+    call, now = new_core().get("k", None), 0.0
+    send = next_send(call, call.start(now), now)
+    while send.timeout_s < 1.5:
+        now += send.timeout_s
+        send = next_send(call, call.handle(AttemptFailed(error("NO_ANSWER")), now), now)
+    assert isinstance(send.request, cluster_pb2.TopologyRequest)
+
+
+def test_retries_and_endpoint_changes_are_logged_without_data(caplog: pytest.LogCaptureFixture) -> None:
+    """The log has neither the key, the value nor the message of the error."""
+    caplog.set_level("DEBUG", "ringhold.client")
+    call = core_with_topology().mutate(Set("secret", "secret"))
+    address = next_send(call, call.start(0.0), 0.0).address
+    call.handle(AttemptFailed(error_for("CONNECTION_LOST", "secret")), 1.0)
+    assert f"Set failed at {address} with CONNECTION_LOST; 9.00 s left for retries" in caplog.messages
+    assert f"avoiding {address}" in caplog.text
+    assert "secret" not in caplog.text
+    assert {record.levelname for record in caplog.records} == {"DEBUG"}

@@ -337,7 +337,8 @@ def test_a_refusal_after_refused_attempts_is_final() -> None:
 def test_an_attempt_has_a_third_of_a_long_deadline(timeout_s: float, attempt_s: float, *, dry_run: bool) -> None:
     """Computing the placement of thousands of partitions takes time."""
     call = core_with_topology().change([SetReplicationFactor(5)], dry_run, timeout_s)
-    assert next_send(call, call.start(0.0), 0.0).timeout_s == pytest.approx(attempt_s)
+    send = next_send(call, call.start(0.0), 0.0)
+    assert min(send.timeout_s, send.silence_s) == pytest.approx(attempt_s)
 
 
 def test_the_topology_is_requested_after_a_change() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from ringhold.api._internal.wire.status import to_operation_error
-from ringhold.api.client._core.calls import AttemptFailed, Event, ResponseReceived
+from ringhold.api.client._core.calls import AttemptFailed, Event, ResponseReceived, SendRequest
 from ringhold.api.client._core.coalescing import CoalescedOperation, CoalescingQueue, SharedCall
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import InDoubt, InvalidRequest, KeyNotFound, RingholdError, Unavailable, error_for
@@ -59,7 +59,7 @@ def add(
     queue: CoalescingQueue, request: Any, now: float = 0.0, timeout_s: float = ATTEMPT_S
 ) -> tuple[CoalescedOperation, RecordingFuture]:
     future = RecordingFuture()
-    operation = queue.add(request, timeout_s, future, now)
+    operation = queue.add(SendRequest("a:1", request, timeout_s), future, now)
     assert operation is not None, "it may share a call"
     return operation, future
 
@@ -190,7 +190,7 @@ def test_calls_to_a_busy_node_are_smaller() -> None:
 def test_a_large_request_is_sent_alone() -> None:
     """It neither fills a batch nor waits for one."""
     queue = busy_queue(coalesced_operation_bytes_max=1_000)
-    assert queue.add(put(b"k", value=b"v" * 1_001), ATTEMPT_S, RecordingFuture(), 0.0) is None
+    assert queue.add(SendRequest("a:1", put(b"k", value=b"v" * 1_001), ATTEMPT_S), RecordingFuture(), 0.0) is None
     add(queue, put(b"k", value=b"v" * 900))
 
 
@@ -212,7 +212,7 @@ def test_a_batch_has_one_mutation_per_key_and_request_id(first: Any, second: Any
     """The node would make one command of them, or delay one. The later mutation is sent alone."""
     queue = busy_queue()
     add(queue, first)
-    assert (queue.add(second, ATTEMPT_S, RecordingFuture(), 0.0) is not None) == may_share
+    assert (queue.add(SendRequest("a:1", second, ATTEMPT_S), RecordingFuture(), 0.0) is not None) == may_share
 
 
 def test_each_operation_gets_its_own_result() -> None:
@@ -343,7 +343,7 @@ def test_retries_keep_their_longer_timeouts() -> None:
     for number, timeout_s in enumerate([1.0, 2.0, 4.0, 0.5, 3.5, 7.9]):
         add(queue, put(b"%d" % number), timeout_s=timeout_s)
     calls = queue.take_sendable(WAIT_S)
-    assert [b"".join(each.request.key for each in call.operations) for call in calls] == [b"03", b"14", b"25"]
+    assert [b"".join(each.send.request.key for each in call.operations) for call in calls] == [b"03", b"14", b"25"]
     assert [call.timeout_s + WAIT_S for call in calls] == pytest.approx([1.0, 2.0, 4.0])
 
 

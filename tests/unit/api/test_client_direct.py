@@ -16,6 +16,7 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
 from ringhold.api._internal.wire import frames
+from ringhold.api.client._core.config import DefaultSeconds
 from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.tls import make_context
@@ -24,6 +25,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 
 PATIENT = ClientConfig(attempt_timeout_s=60, bulk_attempt_timeout_s=60)
+SLOW_S = 1.5
 
 
 class Node:
@@ -56,6 +58,8 @@ class Node:
 
     async def set(self, front: str, request: kv_pb2.SetRequest, deadline) -> kv_pb2.SetResponse:
         self.sets.append((front, request))
+        if request.key == b"slow":
+            await asyncio.sleep(SLOW_S)
         await self.get(front, request, deadline)
         return kv_pb2.SetResponse(version=1)
 
@@ -208,9 +212,10 @@ async def test_a_mutation_without_a_response_is_in_doubt(node: Node, connect) ->
     "config",
     [
         ClientConfig(attempt_timeout_s=0.2),
+        ClientConfig(attempt_timeout_s=DefaultSeconds(0.2), keepalive_s=600),
         ClientConfig(attempt_timeout_s=600, keepalive_s=0.1, keepalive_timeout_s=0.1),
     ],
-    ids=["by a timeout", "by a ping"],
+    ids=["by a timeout", "by its silence", "by a ping"],
 )
 async def test_a_silent_connection_is_noticed(node: Node, connect, config: ClientConfig, monkeypatch) -> None:
     """The call continues over gRPC."""
@@ -221,6 +226,34 @@ async def test_a_silent_connection_is_noticed(node: Node, connect, config: Clien
             never_reopen(monkeypatch)
             relay.is_silent = True
             assert (await client.get("k")).value == b"grpc"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("front", ["direct", "grpc"])
+async def test_a_slow_node_gets_a_request_once(node: Node, connect, front: str) -> None:
+    """It takes longer than the default attempt timeout, but answers pings."""
+    async with connect(ClientConfig(direct=front == "direct")) as client:
+        if front == "direct":
+            await until_direct(client)
+        await client.set("slow", "v")
+    assert [served_by for served_by, _ in node.sets] == [front]
+
+
+@pytest.mark.long
+async def test_a_silent_grpc_connection_is_given_up(node: Node, connect, caplog: pytest.LogCaptureFixture) -> None:
+    """The attempt ends before the deadline, so that the call is retried."""
+    caplog.set_level("DEBUG", "ringhold.client")
+    async with relay_to(int(node.address.rpartition(":")[2])) as relay:
+        node.address = f"127.0.0.1:{relay.port}"
+        async with connect(ClientConfig(attempt_timeout_s=DefaultSeconds(0.1), direct=False)) as client:
+            await client.get("k")
+            relay.is_silent = True
+            caplog.clear()
+            with pytest.raises(InDoubt):
+                await client.set("k", "v", timeout=2)
+    first, *retries = [message for message in caplog.messages if message.startswith("Set failed")]
+    assert "NO_ANSWER" in first
+    assert retries
 
 
 async def test_a_node_that_has_left_gets_no_request(node: Node, connect) -> None:

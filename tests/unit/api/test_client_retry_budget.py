@@ -46,10 +46,10 @@ async def test_a_fixed_number_of_callers_is_served(callers: int, capacity: int) 
 
 @virtual_time
 async def test_a_burst_is_served() -> None:
-    """It is four seconds of work, and most of its calls are refused at first."""
+    """It is four seconds of work, and each call waits for its turn instead of being sent again."""
     node, core = BusyNode(capacity=500), core_with_topology()
     assert reasons(await asyncio.gather(*(timed(partial(node.set_through, core)) for _ in range(2_000)))) == {"OK"}
-    assert node.lane.refused["deadline"] > 1_000
+    assert node.attempts == 2_000
 
 
 @virtual_time

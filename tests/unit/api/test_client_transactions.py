@@ -50,7 +50,7 @@ def test_a_lock_is_no_overload():
     call = core.mutate(Set(ONE, "v"))
     first = call.start(0.0)
     second = next_send(call, call.handle(AttemptFailed(error("LOCKED", retry_after_ms="50")), 1.0), 1.1)
-    assert (second.address, second.timeout_s) == (first.address, 2 * first.timeout_s)
+    assert (second.address, second.silence_s) == (first.address, 2 * first.silence_s)
     assert vars(core._context.retry_budget) == vars(core_with_topology()._context.retry_budget) | {"failures": 1}
     assert fail_attempts(call, second, error("LOCKED"), 1.1)[1].error.reason == "LOCKED"
 

@@ -1,0 +1,29 @@
+"""The rules that tell a slow node from one that will not answer. No I/O. See docs/internals/network.md."""
+
+from ...proto.ringhold.v1.cluster_pb2 import TopologyResponse
+
+PING_SHARE = 0.25
+"""A connection is pinged when it has been quiet for this share of an attempt's `silence_s`."""
+
+
+def is_silent(silence_s: float, *, quiet_s: float, ping_age_s: float) -> bool:
+    """Whether to abandon an attempt. If this process was too busy to ping in time, the node gets longer.
+
+    >>> is_silent(1.0, quiet_s=1.0, ping_age_s=0.75), is_silent(1.0, quiet_s=5.0, ping_age_s=0.1)
+    (True, False)
+    """
+    return quiet_s >= silence_s and ping_age_s >= silence_s / 2
+
+
+def leaderless_partitions(topology: TopologyResponse) -> set[int]:
+    """The partitions for which the reporting node knows no leader."""
+    return {number for number, partition in enumerate(topology.partitions) if not partition.HasField("leader")}
+
+
+def reached_leaders(topology: TopologyResponse) -> dict[int, str]:
+    """The ids of the leaders that have just answered the reporting node, by partition."""
+    return {
+        number: topology.nodes[partition.leader].id
+        for number, partition in enumerate(topology.partitions)
+        if partition.log_time_ms and partition.leader < len(topology.nodes)
+    }

@@ -1,0 +1,114 @@
+"""Clients and gateways wait for a node that is working, and leave one that is not. See docs/internals/network.md."""
+
+import asyncio
+from itertools import product
+
+import pytest
+from simulation.world.healing_cluster import HealingCluster, run
+from simulation.world.machines import Machine
+from simulation.world.slow_nodes import SlowNode
+from support.virtual_time import pass_time
+
+from ringhold import Set
+from ringhold.api.errors import Unavailable
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+pytestmark = pytest.mark.long
+
+KEY = b"k"
+FAILOVER_S_MAX = 2.0
+SLOW_S = 6.0
+"""Over half of a call's deadline, so no sequence of doubling timeouts would outlast it."""
+
+
+def group_of(cluster: HealingCluster, key: bytes) -> int:
+    return group_of_partition(partition_of(key, cluster.topology.partitions))
+
+
+def leader_of(cluster: HealingCluster, key: bytes) -> Machine:
+    return next(each for each in cluster.machines if each.node.groups.is_leader(group_of(cluster, key)))
+
+
+async def set_by_client(cluster: HealingCluster) -> None:
+    client = cluster.simulator.clients[0]
+    await client._run_call(client._core.mutate(Set(KEY, b"v")))
+
+
+async def start(cluster: HealingCluster) -> Machine:
+    """Returns the leader of KEY, once the client knows it."""
+    await cluster.start(heal_after_s=0)
+    await pass_time(3)
+    await set_by_client(cluster)
+    return leader_of(cluster, KEY)
+
+
+async def call_through(cluster: HealingCluster, gateway: Machine, request: object, timeout_s: float = 10.0):
+    return await cluster.simulator.clients[0]._network.call(gateway.grpc_address, request, timeout_s)
+
+
+def test_a_slow_leader_gets_each_request_once() -> None:
+    """That holds for a client, and for the writes, reads and queries of a gateway."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        leader = await start(cluster)
+        gateway = next(each for each in cluster.machines if each is not leader)
+        slow = SlowNode(leader, SLOW_S)
+        requests = [kv_pb2.SetRequest(key=KEY), kv_pb2.GetRequest(key=KEY), kv_pb2.ScanRequest(prefix=KEY)]
+        await asyncio.gather(set_by_client(cluster), *(call_through(cluster, gateway, each) for each in requests))
+        assert [slow.received[kind] for kind in ("Set", "propose", "read", "query")] == [1, 1, 1, 1]
+
+    run(scenario, 3)
+
+
+def test_a_transaction_commits_although_a_step_is_slow() -> None:
+    """Its first attempt counts as stuck and loses its locks, but the next one gets more time."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        home = await start(cluster)
+        by_leader = {leader_of(cluster, key).name: key for key in (b"%d" % number for number in range(50))}
+        fast, slow = (key for name, key in by_leader.items() if name != home.name)
+        SlowNode(leader_of(cluster, slow), 3.0)
+        request = kv_pb2.TransactRequest(then=[{"set": {"key": key}} for key in (KEY, fast, slow)])
+        assert (await call_through(cluster, home, request, 20.0)).succeeded
+
+    run(scenario, 3)
+
+
+@pytest.mark.parametrize("fault", ["frozen", "isolated", "in a minority", "hung disk"])
+def test_a_leader_that_does_not_work_is_given_up(fault: str) -> None:
+    """All but the frozen one still answer the client's pings. The gateway has no replica, so it sees no election."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        leader = await start(cluster)
+        holders = cluster.nodes_holding(group_of(cluster, KEY))
+        gateway, companion = (each for each in cluster.machines if each.name not in holders)
+        if fault == "frozen":
+            leader.process.paused_callbacks = []
+        elif fault == "hung disk":
+            leader.is_disk_hung = True
+            await set_by_client(cluster)  # the followers commit it, while its sync hangs
+        else:
+            side = [leader.name] if fault == "isolated" else [leader.name, companion.name]
+            network = leader.environment.client_network.network
+            for inside, outside in product(side, [each.name for each in cluster.machines if each.name not in side]):
+                network.block(inside, outside)
+                network.block(outside, inside)
+        async with asyncio.timeout(FAILOVER_S_MAX):
+            await asyncio.gather(set_by_client(cluster), call_through(cluster, gateway, kv_pb2.SetRequest(key=KEY)))
+
+    run(scenario, 5)
+
+
+def test_a_write_without_a_quorum_is_not_left_in_doubt() -> None:
+    """No node has a leader, so the client waits for the error that says that nothing was applied."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        leader = await start(cluster)
+        cluster.kill(*sorted(cluster.nodes_holding(group_of(cluster, KEY)) - {leader.name}))
+        await pass_time(3)
+        with pytest.raises(Unavailable):
+            await set_by_client(cluster)
+
+    run(scenario, 4)

@@ -1,0 +1,37 @@
+"""Nodes that are slow but alive: requests wait in a queue, while heartbeats, Raft and pings are on time."""
+
+import asyncio
+from collections import Counter
+
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
+from ringhold.node.peers.exchange import Respond
+
+from .machines import Machine
+
+PROMPT = frozenset({"Check", "Topology", "describe"})
+
+
+class SlowNode:
+    """Delays the requests of clients and peers until the process ends. `received` counts them by kind."""
+
+    def __init__(self, machine: Machine, delay_s: float) -> None:
+        self.received = Counter[str]()
+        self._delay_s = delay_s
+        server = machine.environment.client_network.servers[machine.grpc_address]
+        self._handle_now = server.handle
+        server.handle = self._handle
+        exchange = machine.node.gateway.router._exchange
+        self._serve_now = exchange._server.serve
+        exchange.start(self)
+
+    def _delay_of(self, kind: str) -> float:
+        self.received[kind] += 1
+        return 0.0 if kind in PROMPT else self._delay_s
+
+    async def _handle(self, route: str, body: bytes) -> bytes:
+        await asyncio.sleep(self._delay_of(route.partition(" ")[0]))
+        return await self._handle_now(route, body)
+
+    def serve(self, request: Request, respond: Respond) -> None:
+        delay_s = self._delay_of(request.WhichOneof("body"))
+        asyncio.get_running_loop().call_later(delay_s, self._serve_now, request, respond)
