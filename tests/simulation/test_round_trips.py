@@ -37,6 +37,8 @@ async def test_a_transaction_prepares_its_home_at_once_only_if_it_inserts_a_uniq
         definition = {"name": "i", "prefix": keys[indexed], "fields": ["a"], "unique": True}
         await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
         await settled(node)
+        for group in node.groups.group_ids:  # a gateway needs a round trip to learn the log time of a group
+            await node.gateway.router.read(group, (), soon(node))
         move_apart(made)
 
         def setting(value, when=()):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.ports import free_ports
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.node.cli import processes
@@ -39,7 +39,12 @@ async def test_occupied_port(tmp_path: Path) -> None:
 @virtual_time
 async def test_a_slow_start_is_reported_and_awaited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answers = iter([False] * 100 + [True])
-    monkeypatch.setattr(processes, "is_ready", lambda _: asyncio.sleep(1, next(answers)))
+
+    async def slow_probe(_http: str) -> bool:
+        await pass_time(1)
+        return next(answers)
+
+    monkeypatch.setattr(processes, "is_ready", slow_probe)
     lines: list[str] = []
     await NodeProcesses(nodes=[node(tmp_path, 1, 2)], report=lambda _, line: lines.append(line)).wait_until_ready()
     assert lines[-1] == "still starting after 94 s; Ctrl-C stops it"
