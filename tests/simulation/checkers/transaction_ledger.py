@@ -119,7 +119,7 @@ class TransactionLedger:
         """A record has an entry only if the claim names its key. Until all parts are finished, it may lag behind."""
         start = prefix(Kind.CLAIM, group)
         for place in [each for each in changes if each.startswith(start)]:
-            self._unchecked |= dict.fromkeys(self._claims.get(place, ()))
+            self._unchecked |= dict.fromkeys(key for key in self._claims.get(place, ()) if key in self.entries)
             self._claims[place] = list(decode_message(Claim, stored).keys) if (stored := changes[place]) else ()
         if any(self.prepared_at.values()):
             return
