@@ -62,7 +62,8 @@ class QueryOutput(NamedTuple):
 
 def check_goes_with_token(*other_options: object) -> None:
     if any(other_options):
-        raise UsageError("--read-token goes only with --prefix, --hash-tag, --order-by, --field and a --limit above 0")
+        allowed = "--prefix, --hash-tag, --allow-scan, --order-by, --field and a --limit above 0"
+        raise UsageError(f"--read-token goes only with {allowed}")
 
 
 def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOptions, shown: QueryOutput) -> None:
