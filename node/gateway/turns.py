@@ -82,6 +82,11 @@ class Turns:
             return 0
         return max(1, *(each.number for each in queue.writers[-1:] + queue.readers[-1:]))
 
+    def last_writer(self, key: bytes) -> int:
+        """As `last_ticket`, but it ignores the tickets that only read the key."""
+        queue = self.queues.get(key)
+        return max(1, queue.writers[-1].number) if queue is not None and queue.writers else 0
+
     async def take(
         self, request: turns_pb2.TakeTurnRequest, deadline: float, user: Permissions | None = None
     ) -> turns_pb2.TakeTurnResponse:

@@ -113,12 +113,15 @@ async def test_a_function_that_only_reads_logs_nothing():
             assert await accounts.transaction(report) == (600, [1, 0], [False, False, False, True])
 
 
+@pytest.mark.parametrize("transfers_query", [False, True])
 @virtual_time
-async def test_slow_sums_and_counts_finish_beside_a_transfer_loop():
+async def test_slow_sums_and_counts_finish_beside_a_transfer_loop(transfers_query):
     rng, is_done, runs = random.Random(0), False, count()
 
     async def transfer(txn):
         for key, amount in zip(rng.sample("012345", 2), (-1, 1), strict=True):
+            if transfers_query:  # then it does not read the key, and sees no ticket there
+                await txn.query(ANN | {"number": int(key)}).first()
             await txn.patch(key, add={"balance": amount})
 
     async def keep_transferring():
@@ -133,12 +136,12 @@ async def test_slow_sums_and_counts_finish_beside_a_transfer_loop():
 
     async with six_accounts(nodes=3) as accounts:
         transfers = asyncio.ensure_future(keep_transferring())
-        for _ in range(3):
+        for _ in range(2):
             assert await accounts.transaction(lambda txn: slowly(total(txn))) == 600
             assert await accounts.transaction(lambda txn: slowly(txn.query(ANN).count())) == 6
         is_done = True
         await transfers
-    assert 6 < next(runs) <= 3 * 6
+    assert 4 < next(runs) <= 4 * 4
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ A transaction takes it as a comparison. See docs/internals/transactions.md.
 from collections.abc import Iterable, Sequence
 
 from google.protobuf.message import DecodeError
-from xxhash import xxh32_digest
+from xxhash import xxh32_digest, xxh32_intdigest
 
 from ....ring.hashing import hashed_part
 from ...errors import InvalidRequest, Reason
@@ -25,6 +25,9 @@ The commit reads them again. Within one shard each replica does so, and applies 
 
 TOKEN_BYTES_MAX = 64 * KIB
 CHECKSUM_BYTES = 4
+
+STRIPES = 16
+"""The queries across shards under one prefix are spread over this many keys, and so over their leaders."""
 
 
 def tag_of_shard(criteria: Criteria) -> bytes:
@@ -121,7 +124,17 @@ def key_of_read(read: ReadRanges) -> bytes:
 
 
 def _key_under(prefix: bytes, name: bytes) -> bytes:
-    return prefix + b"?" + xxh32_digest(name).hex().encode()
+    number = xxh32_intdigest(name)
+    return key_of_stripe(prefix, number % STRIPES) + b"%x" % number
+
+
+def key_of_stripe(prefix: bytes, stripe: int) -> bytes:
+    return b"%b?{%d}" % (prefix, stripe)
+
+
+def stripe_of(query_key: bytes) -> bytes:
+    """The `key_of_stripe` for the key of a query across shards. Both are in the same partition."""
+    return query_key[: query_key.rindex(b"}") + 1]
 
 
 def is_in_scope(key: bytes, prefix: bytes, hash_tag: bytes) -> bool:

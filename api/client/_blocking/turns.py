@@ -58,11 +58,12 @@ class Turn:
 
     def wait_after_conflict(self, reads: ReadSet) -> bool:
         """Waits for the turn of a run that has lost. Returns False if the next run has to compete without one."""
+        written = reads.changed
         if self._ticket.has_turn:
             self._losses_in_turn += 1
-            reads.widen_turn()
+            written |= reads.all_stripes  # the winner may have had another filter with overlapping ranges
         if self._losses_in_turn < LOSSES_IN_TURN_MAX:
-            self._run(self._ticket.take(reads.depended_on, sorted(reads.changed), self._ticket_deadline))
+            self._run(self._ticket.take(reads.depended_on, sorted(written), self._ticket_deadline))
             if self._ticket.has_turn:
                 return True
         self._losses_in_turn = 0

@@ -14,12 +14,15 @@ from typing import Any, TypeAlias
 from ....ring.feature_levels import REREAD_VALIDATION_LEVEL
 from ..._internal.arguments import check_seconds
 from ..._internal.wire.read_tokens import (
+    STRIPES,
     check_reads_together,
     decode_read_token,
     encode_read_token,
     is_in_scope,
     key_of_query,
+    key_of_stripe,
     spans_shards,
+    stripe_of,
     tag_of_shard,
 )
 from ..._internal.wire.transactions import (
@@ -124,18 +127,19 @@ class ReadSet:
         Across shards they include examined records, so that transactions that write these by key wait too.
         """
         examined = self._examined if self.spans_shards else ()
-        return list(islice(dict.fromkeys([*self.read, *self._criteria, *examined]), TRANSACTION_READS_MAX))
+        keys = [*self.read, *self._criteria, *sorted(map(stripe_of, self.filter_keys)), *examined]
+        return list(islice(dict.fromkeys(keys), TRANSACTION_READS_MAX))
 
     @property
     def filter_keys(self) -> set[bytes]:
         """The keys of `depended_on` that stand for the filters of queries across shards."""
         return {key for key, criteria in self._criteria.items() if not tag_of_shard(criteria)}
 
-    def widen_turn(self) -> None:
-        """Makes the run also take turns with the other filters under its prefixes, whose ranges may overlap its own."""
-        if self.spans_shards:
-            prefixes = [Criteria(prefix=each.prefix) for each in self._criteria.values()]
-            self._criteria |= {key_of_query(each): each for each in prefixes}
+    @property
+    def all_stripes(self) -> set[bytes]:
+        """A turn to write these keys excludes all other queries across shards under the same prefixes."""
+        prefixes = {self._criteria[key].prefix for key in self.filter_keys}
+        return {key_of_stripe(prefix, stripe) for prefix in prefixes for stripe in range(STRIPES)}
 
     def describe(self) -> list[str]:
         """Names the queries and the keys that were read, for an error."""

@@ -27,6 +27,7 @@ from .....api._internal.wire.read_tokens import (
     examines_too_much,
     is_in_scope,
     key_of_query,
+    stripe_of,
     tag_of_shard,
 )
 from .....api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
@@ -219,6 +220,8 @@ class GuardedQueries:
                 criteria, topology, deadline, user, answer, preferences=preferences
             )
         response.last_ticket = self._turns.last_ticket(turn_key)
+        if not tag:  # another transaction may have the turn for the whole prefix
+            response.last_ticket = max(response.last_ticket, self._turns.last_writer(stripe_of(turn_key)))
         return response
 
     async def _answer(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> queries_pb2.QueryResponse:
