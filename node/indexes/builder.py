@@ -8,7 +8,9 @@ Followers apply each step as soon as it is committed, because applying many at o
 
 import asyncio
 from itertools import islice
+from math import ceil
 
+from ...api._internal.batch_sizes import RECOVERY_GROWTH, SHRINKING
 from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
@@ -68,6 +70,7 @@ class IndexBuilder:
         self._submitter = submitter
         self._quotas = quotas
         self._schedule = BuildSchedule()
+        self._claimed_records_max = SMALL_STEP_RECORDS_MAX
         self._is_running = False
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
@@ -149,8 +152,7 @@ class IndexBuilder:
                 return False
             room = self._quotas.room_for_step(index.entry, machine.state.mode)
             level = self._context.topology_store.topology.feature_level
-            is_idle = self._replication.pacer.is_idle(self._context.clock.now())
-            records_max = STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX
+            records_max = self._records_max(index)
             step = await with_pauses(
                 next_step(engine, group, stamp, index, room, level, records_max), work_max=SLICE_WORK_MAX
             )
@@ -164,12 +166,27 @@ class IndexBuilder:
         if expired:  # a step ignores the problem of a record that is gone
             await remove_expired(expired, group, self._context, self._router)
         if _takes_claims(index):
-            timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
-            await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
+            await self._claim(group, step)
         if not self._has_work(group):
             return False
         await self._propose(group, index, step)
         return True
+
+    def _records_max(self, index: LocalIndex) -> int:
+        if _takes_claims(index):
+            return self._claimed_records_max
+        is_idle = self._replication.pacer.is_idle(self._context.clock.now())
+        return STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX
+
+    async def _claim(self, group: int, step: IndexStep) -> None:
+        """Steps shrink after a failure, as batches do: on slow nodes a full one might never finish in time."""
+        timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
+        try:
+            await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
+        except PEER_ERRORS:
+            self._claimed_records_max = ceil(self._claimed_records_max / SHRINKING)
+            raise
+        self._claimed_records_max = min(ceil(self._claimed_records_max * RECOVERY_GROWTH), SMALL_STEP_RECORDS_MAX)
 
     async def _take_survey_step(self, group: int) -> bool:
         """False if there is nothing to do here."""

@@ -7,7 +7,7 @@ from simulation.test_index_builds import damage_on, found, group_of, listed, set
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.errors import DuplicateValue
+from ringhold.api.errors import DuplicateValue, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
@@ -147,6 +147,23 @@ async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
         await pass_time(builder.CLAIMING_S_MAX + 2)
         assert (await listed(node))[0].records_done == sum(group_of(key) != group for key in values)
         locked = False
+        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
+
+
+@virtual_time
+async def test_a_build_ends_if_only_small_steps_get_their_claims_in_time(monkeypatch):
+    claim_entries = builder.claim_entries
+
+    async def claim_slowly(step, group, submitter, rng, timeout_s):
+        await pass_time(min(len(step.records), timeout_s))
+        if len(step.records) >= timeout_s:
+            raise error_for("NO_QUORUM", "a partition did not answer in time")
+        await claim_entries(step, group, submitter, rng, timeout_s)
+
+    monkeypatch.setattr(builder, "claim_entries", claim_slowly)
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(20))
+        await create(node)
         assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
 
 
