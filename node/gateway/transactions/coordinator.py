@@ -41,6 +41,10 @@ from .validation import Validation
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
 
+SHARED_STEPS = 3
+"""Shared claims are locked, probed and decided, and get STEP_S_MAX for each. If slow nodes miss that time, each command
+runs alone, which is several times the work."""
+
 FINISH_S_MAX = 2.0
 """For finishes that no caller waits for. Afterwards they are left to the resolvers."""
 
@@ -148,7 +152,7 @@ class Coordinator:
         except RingholdError as error:
             return [error] * len(plans)
         # If one partition does not answer, the commands that don't need it must have time left to run alone.
-        until = clock.now() + min(STEP_S_MAX * self._timeout_factor, (deadline - clock.now()) / 2)
+        until = clock.now() + min(SHARED_STEPS * STEP_S_MAX * self._timeout_factor, (deadline - clock.now()) / 2)
         shared = SharedClaims(plans=plans, request_id=self._id_for_claims(), clock=clock, until=until)
 
         async def claim() -> None:

@@ -78,7 +78,10 @@ class AttemptParts:
 
     def is_stuck(self, step_s_max: float) -> bool:
         """Whether the current step takes too long. A retry gets longer, or slow nodes could never commit."""
-        return self._router.clock.now() - self.stepped_at >= max(step_s_max, 2 * self._plan.last_attempt_s)
+        now = self._router.clock.now()
+        if now < self._plan.shared_until:
+            return False
+        return now - self.stepped_at >= max(step_s_max, 2 * self._plan.last_attempt_s)
 
     def has_all(self, parts: Iterable[PartName]) -> bool:
         return self._prepares.keys() >= {part.id for part in parts}

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -79,6 +80,8 @@ class CommitPlan:
     probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
     conflicts: int = 0
     last_attempt_s: float = 0.0
+    shared_until: float = -inf
+    """Until then its attempt may wait for claims that it shares with others, and does not count as stuck."""
     has_lost: bool = False
     """Whether a read has shown that one of the conditions fails, or the ranges have turned out to be changed."""
     prepares_home: bool = False

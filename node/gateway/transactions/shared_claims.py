@@ -38,6 +38,8 @@ class SharedClaims:
         command = Command(request_id, owner=plans[0].command.owner)
         self.plan = CommitPlan(home=plans[0].home, command=command, keys=(), wanted=wanted, is_shared=True)
         self.until = until
+        for plan in (self.plan, *plans):
+            plan.shared_until = until
         self.ended = asyncio.Event()
         self._clock = clock
         self._locking = set(map(id, plans))

@@ -12,9 +12,9 @@ from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.transactions.claims import group_of_claim
-from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX
+from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX, STEP_S_MAX
 from ringhold.node.gateway.transactions.plans import CommitPlan, group_of_key
-from ringhold.node.gateway.transactions.shared_claims import sharing_sets
+from ringhold.node.gateway.transactions.shared_claims import SharedClaims, sharing_sets
 from ringhold.node.statemachine.operations import Command, parse_command
 from ringhold.node.statemachine.steps import GRANTS_MAX
 from ringhold.node.storage.keyspace import escape
@@ -111,6 +111,26 @@ async def test_a_silent_node_fails_only_the_commands_that_need_it() -> None:
         assert (await refused(cluster, texts)).keys() == {
             key for key in texts if group_of_key(key, PARTITIONS) in silent
         }
+
+
+@virtual_time
+async def test_slow_claims_stay_shared(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Running each command alone would multiply the work of nodes that are already slow."""
+    prepare_claims = SharedClaims.prepare_claims
+
+    async def prepare_slowly(*arguments: Any) -> Command:
+        command = await prepare_claims(*arguments)
+        await asyncio.sleep(2 * STEP_S_MAX)
+        return command
+
+    monkeypatch.setattr(SharedClaims, "prepare_claims", prepare_slowly)
+    async with small_cluster() as cluster:
+        await declare(cluster)
+        gateway = cluster.nodes["a"].gateway
+        sets = [{"set": {"key": key, "value": b'{"e":"%b"}' % key}} for key in numbered(b"k")]
+        response = await gateway.batch(kv_pb2.BatchRequest(operations=sets), cluster.clock.now() + 10)
+        assert not any(each.error.reason for each in response.results)
+        assert gateway.coordinator.repeated == 0
 
 
 @virtual_time
