@@ -7,20 +7,18 @@ that concerns failures. The clients carry out the effects. See docs/reference/py
 
 import random
 from abc import ABC, abstractmethod
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
-from typing import Any, Generic, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 from msgspec import Struct
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
 from ..._internal.backoff import REFUSALS_KEY, longest_pause_s, transfer_allowance_s
-from ..._internal.proximity import Proximity
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
@@ -37,6 +35,9 @@ from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_tim
 from .routing import LOGGER, PartitionState, Routing
 from .window import Window
 from .wire import record_of
+
+if TYPE_CHECKING:
+    from ..._internal.proximity import Proximity
 
 Result = TypeVar("Result")
 
@@ -197,7 +198,7 @@ class CallContext:
     """The same for queries by criteria, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
-    proximities: dict[type, Proximity] = field(default_factory=lambda: defaultdict(Proximity))
+    proximities: dict[type, "Proximity"] = field(default_factory=dict)
     """The latencies of stale reads, by the type of their request: a page takes longer than a Get on any node."""
     job_candidates: dict[bytes, int] = field(default_factory=dict)
     """By the prefix of a collection: how many matches a worker must read to find one that is not reserved."""
@@ -247,7 +248,7 @@ class Call(ABC, Generic[Result]):
     _waits_for_node = True
     _other_keys: Sequence[bytes] = ()
     """Those of a transaction, besides its first."""
-    _proximity: Proximity | None = None
+    _proximity: "Proximity | None" = None
     """Set for a stale read."""
     _chosen_at = 0.0
 
@@ -288,7 +289,12 @@ class Call(ABC, Generic[Result]):
     def at_nearest_replica(self) -> Self:
         """Sends a stale read to the nearest replica instead of the leader, and to another one if that is slow."""
         self._waits_for_node = False
-        self._proximity = self._context.proximities[type(self._whole_request())]
+        proximities, kind = self._context.proximities, type(self._whole_request())
+        if kind not in proximities:
+            from ..._internal.proximity import Proximity  # a program without stale reads starts faster
+
+            proximities[kind] = Proximity()
+        self._proximity = proximities[kind]
         return self
 
     def start(self, now: float) -> Effect[Result]:
