@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
 from support.transacting import declare, settled, states, steps_in, value
-from support.virtual_time import eventually, virtual_time
+from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.transactions.claims import group_of_claim
@@ -120,7 +120,7 @@ async def test_slow_claims_stay_shared(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def prepare_slowly(*arguments: Any) -> Command:
         command = await prepare_claims(*arguments)
-        await asyncio.sleep(2 * STEP_S_MAX)
+        await pass_time(2 * STEP_S_MAX)
         return command
 
     monkeypatch.setattr(SharedClaims, "prepare_claims", prepare_slowly)
