@@ -179,7 +179,8 @@ class LoopConnections:
         self._config = config
         self._watchdog = AsyncWatchdog(host=ref(self), routing=routing, now=now_s)
         self._probes: set[asyncio.Future[None]] = set()
-        self._direct = DirectLinks(DirectPool(config=config, routing=routing, tls=tls), config, self._watchdog)
+        direct_pool = DirectPool(config=config, routing=routing, tls=tls)
+        self._direct = DirectLinks(pool=direct_pool, config=config, watchdog=self._watchdog)
         finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()

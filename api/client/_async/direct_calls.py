@@ -276,7 +276,7 @@ class DirectLink:
 class DirectLinks:
     """The direct connections of a client on the running event loop."""
 
-    def __init__(self, pool: DirectPool, config: ClientConfig, watchdog: AsyncWatchdog) -> None:
+    def __init__(self, *, pool: DirectPool, config: ClientConfig, watchdog: AsyncWatchdog) -> None:
         self._pool = pool
         self._config = config
         self._watchdog = watchdog
