@@ -27,5 +27,7 @@ class GuardedQueryCall(ReadCall[QueryResponse]):
             message = f"a query of a transaction needs feature level {READ_TOKENS_LEVEL}: upgrade all nodes"
             return Fail(error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(READ_TOKENS_LEVEL)}))
         self._context.routing.observe_epoch(response.topology_epoch)
+        # Turns work only at the leader, which a topology from the middle of an election does not name.
+        self._context.routing.observe_served(self._partition(), self._address)
         self._context.queued_keys.observe(self._turn_key, response.last_ticket)
         return Finish(response)

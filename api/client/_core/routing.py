@@ -355,6 +355,15 @@ class Routing:
         """Records that some partition is not led by the known node. The topology will be requested."""
         self._is_outdated = True
 
+    def observe_served(self, partition: int | None, address: str) -> None:
+        """Records that a partition has a leader. If another node than the known one answered, requests the topology."""
+        if partition is None or partition >= len(self._partitions):
+            return
+        state = self._partitions[partition]
+        state.is_failing = False
+        if address != state.leader and address in self.nodes:  # behind a load balancer, a topology would not help
+            self._is_outdated = True
+
     def observe_leaderless(self, partitions: Collection[int]) -> None:
         """Records that a node knows no leader of these partitions, so that their calls share no request with others."""
         for number, state in enumerate(self._partitions):

@@ -328,3 +328,14 @@ def test_a_channel_to_an_ip_verifies_the_name() -> None:
     pool.open("a:1@10.0.0.4")
     pool.open("a:1@fd00::4")
     assert pool.opened == {"a:1@fd00::4": ("[fd00::4]:1", "a")}
+
+
+@pytest.mark.parametrize(
+    ("leader", "address", "refreshes"), [(None, "a:1", True), (0, "a:1", False), (0, "x:1", False)]
+)
+def test_an_answer_from_a_node_that_is_not_the_known_leader_requests_the_topology(leader, address, refreshes) -> None:
+    """An answer through a load balancer does not."""
+    routing = new_routing("x:1")
+    routing.update_topology(topology(node("a"), leader=leader), "x:1", 0.0)
+    routing.observe_served(0, address)
+    assert routing.claim_topology_refresh(1.0) == refreshes
