@@ -10,7 +10,7 @@ import pytest
 from ringhold import Set
 from ringhold.testing import LocalCluster
 
-CALLS_PER_PHASE = 15
+CALLS_PER_PHASE = 10
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from .history import Completion
 class Member(NamedTuple):
     """A record. `writer` identifies the write."""
 
-    team: str
+    squad: str
     writer: str
 
 
@@ -23,15 +23,15 @@ Members: TypeAlias = Mapping[bytes, Member]
 
 
 class Selection(NamedTuple):
-    """A read has `found` these records among some `keys`: those of one team, or all if `team` is None."""
+    """A read has `found` these records among some `keys`: those of one squad, or all if `squad` is None."""
 
     keys: Collection[bytes]
-    team: str | None
+    squad: str | None
     found: Members
 
     def holds_in(self, stored: Members) -> bool:
         return self.found == {
-            key: it for key, it in stored.items() if key in self.keys and self.team in (None, it.team)
+            key: it for key, it in stored.items() if key in self.keys and self.squad in (None, it.squad)
         }
 
 
@@ -46,7 +46,7 @@ class Step:
     completion: Completion = Completion.INFO
 
     def __str__(self) -> str:
-        reads = [(each.team or each.keys, each.found) for each in self.reads]
+        reads = [(each.squad or each.keys, each.found) for each in self.reads]
         return f"{self.invoked:.4f} to {self.returned:.4f}: read {reads}, wrote {self.writes}"
 
 

@@ -70,8 +70,8 @@ from .journal_workload import Follower, Freezer
 from .model_client import ModelClient
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
+from .squad_workload import Clubs, Coach, Secretary
 from .swarm import Draw, Shrunk
-from .team_workload import Clubs, Coach, Secretary
 from .transaction_scenario import run_restores, wait_until_none_left
 from .transaction_workload import LIST_PREFIX, Banker, ListClient, Lists, check_addresses, check_balances, elements_in
 from .watchers import HISTORY_BYTES, ChangeSizes, Watcher, check_mutations, check_sequence
@@ -668,7 +668,7 @@ class Bookings(Activity):
         return self._rooms.violations()
 
 
-class Teams(Activity):
+class Squads(Activity):
     """Transactions that query across shards. Beside the documents, which expect no further index, they scan."""
 
     shrunk = FAST_SNAPSHOTS
@@ -831,7 +831,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "lists": ListAppends,
     "bank": Bank,
     "bookings": Bookings,
-    "teams": Teams,
+    "squads": Squads,
     "queue": Jobs,
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left

@@ -42,7 +42,7 @@ READ_IN_BACKGROUND = (
     "lists",
     "bank",
     "bookings",
-    "teams",
+    "squads",
     "queue",
     "backups",
     "foreign_restores",

@@ -91,7 +91,7 @@ FEATURES: Mapping[str, Feature] = {
     "joined_queries": Feature(0.4, needs=("documents",)),
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
     "bookings": Feature(0.2, excludes=("previous_level",)),
-    "teams": Feature(0.2, excludes=("previous_level",)),
+    "squads": Feature(0.2, excludes=("previous_level",)),
     "queue": Feature(0.2, excludes=("previous_level",)),
     "priorities": Feature(0.6, needs=("queue",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
@@ -120,7 +120,7 @@ Other clients have their own keys, but share the partitions, backups, watches an
 * `queue`: add and move jobs, and take them with `patch_first`.
 * `priorities`: order the queue by a descending and an ascending field.
 * `bookings`: query a room and book it with the read token, while holds expire and an index is created and dropped.
-* `teams`: query across shards in transactions, beside TTLs, range deletes, unique values and index rebuilds.
+* `squads`: query across shards in transactions, beside TTLs, range deletes, unique values and index rebuilds.
 * `foreign_restores`: restore the backups of another cluster, whose versions are far ahead.
 
 These features affect the whole cluster:
@@ -324,7 +324,7 @@ class Draw:
             _, needs, excludes = FEATURES[name]
             if not self.features.issuperset(needs) or self.features.intersection(excludes):
                 raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
-        if self.features.isdisjoint({*WITH_CLIENTS, "teams", "queue", "backups", "continuous_backup"}):
+        if self.features.isdisjoint({*WITH_CLIENTS, "squads", "queue", "backups", "continuous_backup"}):
             raise ValueError("none of these features has a client")
 
     @classmethod

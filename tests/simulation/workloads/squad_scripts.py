@@ -11,7 +11,7 @@ from ringhold.node.gateway.leader import observers
 from ..checkers.index_ledger import group_of
 from ..world import seams
 from ..world.patches import patched
-from .team_workload import SHARDS, Club, Clubs, Coach, Secretary
+from .squad_workload import SHARDS, Club, Clubs, Coach, Secretary
 from .transaction_scenario import MUST_SUCCEED
 from .transaction_scripts import MOMENT_S, StoppedCluster, apart
 
@@ -36,7 +36,7 @@ async def club_in(cluster: StoppedCluster) -> AsyncIterator[tuple[Coach, Club]]:
 
 
 async def audit_elusive_member(cluster: StoppedCluster, coach: Coach, club: Club) -> None:
-    """The team always has one member, who moves to another node just before a node reads."""
+    """The squad always has one member, who moves to another node just before a node reads."""
     machines = cluster.simulator.machines
     by_leader = {it.name: key for key in club.keys for it in machines if it.node.groups.is_leader(group_of(key))}
     one, other, *_ = by_leader.values()
@@ -66,8 +66,8 @@ async def member_moves_while_observers_are_lost(cluster: StoppedCluster) -> None
             await audit_elusive_member(cluster, coach, club)
 
 
-async def team_is_queried_before_the_finish(cluster: StoppedCluster) -> None:
-    """The member has left one partition, and has not arrived in the other. The other team is not affected."""
+async def squad_is_queried_before_the_finish(cluster: StoppedCluster) -> None:
+    """The member has left one partition, and has not arrived in the other. The other squad is not affected."""
     async with club_in(cluster) as (coach, club):
         one, other = apart(club.keys)
         await coach.commit(club, [], {one: "red"})
@@ -76,7 +76,7 @@ async def team_is_queried_before_the_finish(cluster: StoppedCluster) -> None:
             coach.require(await coach.audit(club, "blue"), "a query conflicts with a write outside its ranges")
 
 
-async def two_join_an_empty_team(cluster: StoppedCluster, step: str, shard: bytes = b"") -> None:
+async def two_join_an_empty_squad(cluster: StoppedCluster, step: str, shard: bytes = b"") -> None:
     """The second one queries a `shard`, if any, and commits just before a `step` of the first."""
     async with club_in(cluster) as (coach, club):
         one, other, *_ = [key for key in club.keys if key.startswith(club.prefix + shard)]
@@ -85,12 +85,12 @@ async def two_join_an_empty_team(cluster: StoppedCluster, step: str, shard: byte
 
 
 async def rival_joins_before_the_prepare(cluster: StoppedCluster) -> None:
-    await two_join_an_empty_team(cluster, "prepare")
+    await two_join_an_empty_squad(cluster, "prepare")
 
 
 async def rival_joins_before_the_decision(cluster: StoppedCluster) -> None:
-    await two_join_an_empty_team(cluster, "decide")
+    await two_join_an_empty_squad(cluster, "decide")
 
 
 async def rival_in_the_home_shard_joins_before_the_decision(cluster: StoppedCluster) -> None:
-    await two_join_an_empty_team(cluster, "decide", SHARDS[0])
+    await two_join_an_empty_squad(cluster, "decide", SHARDS[0])

@@ -1,4 +1,4 @@
-"""Clients that query the members of a team across shards, and write on condition that the result still holds (P16).
+"""Clients that query the members of a squad across shards, and write on condition that the result still holds (P16).
 
 Other steps change the same few keys by every other means. serial_order.py checks the history of each club.
 """
@@ -22,7 +22,7 @@ from .booking_workload import Concierge
 from .transaction_workload import FunctionReader, TransactionClient, request_of, unchanged
 
 PREFIX = b"club/"
-TEAMS = ("red", "blue")
+SQUADS = ("red", "blue")
 SHARDS = (b"{s}", b"{t}")
 NAMES = (b"a", b"b", b"c", b"d", b"{s}e", b"{s}f", b"{t}g")
 
@@ -73,10 +73,10 @@ class Coach(TransactionClient):
         one, other = rng.sample(club.keys, 2)
         if chance < 0.7:
             reads = [await self._draw_read(club) for _ in range(rng.choice([1, 1, 2, 3]))]
-            teams = {key: rng.choice([*TEAMS, None]) for key in [one, other][: rng.randrange(3)]}
-            await self.commit(club, reads, teams, is_varied=True)
+            squads = {key: rng.choice([*SQUADS, None]) for key in [one, other][: rng.randrange(3)]}
+            await self.commit(club, reads, squads, is_varied=True)
         elif chance < 0.88:
-            await self.commit(club, [], {one: None, other: rng.choice(TEAMS)}, is_varied=True)
+            await self.commit(club, [], {one: None, other: rng.choice(SQUADS)}, is_varied=True)
         elif chance < 0.96:
             await self._add_guest(club, one)
         else:
@@ -87,27 +87,27 @@ class Coach(TransactionClient):
         if chance < 0.15:
             record = await FunctionReader(self).get(key := rng.choice(club.keys))
             return Read(Selection([key], None, members_in([record])), unchanged(key, record))
-        return await self.ask(club, rng.choice([*TEAMS, *TEAMS, None]), rng.choice(SHARDS) if chance < 0.35 else b"")
+        return await self.ask(club, rng.choice([*SQUADS, *SQUADS, None]), rng.choice(SHARDS) if chance < 0.35 else b"")
 
-    async def ask(self, club: Club, team: str | None, shard: bytes = b"") -> Read:
+    async def ask(self, club: Club, squad: str | None, shard: bytes = b"") -> Read:
         prefix = club.prefix + shard
         request = QueryRequest(
-            criteria=criteria_of({"squad": team} if team else {}, prefix, allow_scan=True), explain=True
+            criteria=criteria_of({"squad": squad} if squad else {}, prefix, allow_scan=True), explain=True
         )
         expected = [Reason.INCOMPLETE] * self._settings.may_fail
         page = await self._call(self._core.guarded_query(request, self._settings.timeout_s), *expected)
         self._trace.count("club queried by an index" if page.explanation.index else "club queried by its keys")
         keys = [key for key in club.keys if key.startswith(prefix)]
-        return Read(Selection(keys, team, members_in(page.records)), Comparison(read_token=page.read_token))
+        return Read(Selection(keys, squad, members_in(page.records)), Comparison(read_token=page.read_token))
 
-    async def audit(self, club: Club, team: str | None = None) -> bool:
-        return await self.commit(club, [await self.ask(club, team)], {})
+    async def audit(self, club: Club, squad: str | None = None) -> bool:
+        return await self.commit(club, [await self.ask(club, squad)], {})
 
     async def commit(
-        self, club: Club, reads: Sequence[Read], teams: Mapping[bytes, str | None], *, is_varied: bool = False
+        self, club: Club, reads: Sequence[Read], squads: Mapping[bytes, str | None], *, is_varied: bool = False
     ) -> bool:
-        """Puts each key into a team, or deletes it. Returns whether the reads have held."""
-        members = {key: team and self._member(team) for key, team in teams.items()}
+        """Puts each key into a squad, or deletes it. Returns whether the reads have held."""
+        members = {key: squad and self._member(squad) for key, squad in squads.items()}
         then: list[Any] = [Set(key, json.dumps(fields_of(it))) if it else Delete(key) for key, it in members.items()]
         if is_varied and self._rng.random() < 0.3:  # a patch, and a unique value that may be taken
             shirt = f"{club.prefix.decode()}{self._rng.randrange(4)}"
@@ -122,7 +122,7 @@ class Coach(TransactionClient):
         return result.succeeded
 
     async def _add_guest(self, club: Club, key: bytes) -> None:
-        member = self._member(self._rng.choice(TEAMS))
+        member = self._member(self._rng.choice(SQUADS))
         self._begin(club, [Selection([key], None, {key: member})], {key: None})  # its expiry
         write = Set(key, json.dumps(fields_of(member)), ttl=self._rng.choice([0.02, 0.1, 0.5]))
         await self._complete(self._begin(club, [], {key: member}), self._mutate_key(write))
@@ -135,9 +135,9 @@ class Coach(TransactionClient):
             request.page_token = token
         step.completion, step.returned = Completion.OK, self._now
 
-    def _member(self, team: str) -> Member:
+    def _member(self, squad: str) -> Member:
         self._writes += 1
-        return Member(team, f"{self.name}.{self._writes}")
+        return Member(squad, f"{self.name}.{self._writes}")
 
     def _begin(self, club: Club, reads: Sequence[Selection], writes: Mapping[bytes, Member | None]) -> Step:
         self._history.other_keys.update(writes)
@@ -156,11 +156,11 @@ class Coach(TransactionClient):
 
 
 def fields_of(member: Member) -> dict[str, str]:
-    return {"squad": member.team, "writer": member.writer}
+    return {"squad": member.squad, "writer": member.writer}
 
 
 class Secretary(Concierge):
-    """Creates, rebuilds and drops the index of the teams."""
+    """Creates, rebuilds and drops the index of the squads."""
 
     definition: ClassVar = {"name": "by_squad", "prefix": PREFIX, "fields": ["squad"]}
 
