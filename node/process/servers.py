@@ -4,6 +4,7 @@ import socket
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 
 import grpc
 
@@ -35,6 +36,7 @@ from ..server.metrics.activity_totals import activity_totals
 from ..server.metrics.metrics import NodeCollector
 from ..server.rest.api import RestApi
 from ..server.rest.browsers import BrowserPolicy
+from ..server.rest.on_demand import RestOnDemand
 from ..storage.engine import Engine
 from ..tls.node_tls import NodeTls
 from .owner_token import read_owner_token_hash
@@ -151,14 +153,18 @@ def rest_and_console(
         host_names={name.lower() for name in (*config.http_host_names, parse_address(config.http_address)[0])},
         is_open=lambda: checks.tls is None and not node.access_rules.users,
     )
-    rest = RestApi(
+    make_rest = partial(
+        RestApi,
         dispatcher=dispatcher,
         cluster_id=lambda: node.topology_store.cluster_id,
         limits=node.settings.limits,
         browsers=browsers,
         needs_certificate=config.tls_client_auth,
     )
-    if not config.console or config.owner_token_file:  # only users can sign in
+    if config.owner_token_file:  # it has no console, because only users can sign in
+        return RestOnDemand(make_rest).handle
+    rest = make_rest()
+    if not config.console:
         return rest.handle
     context = ConsoleContext(
         dispatcher=dispatcher,

@@ -22,7 +22,6 @@ from .events import retry_response
 from .parameters import CLUSTER_ID
 from .parsing import ParameterParser
 from .problems import malformed, problem_response
-from .routes import ROUTES
 
 PREFIX = "/v1/"
 CONSOLE_PREFIX = "/console/"
@@ -66,6 +65,8 @@ class RestApi:
         browsers: BrowserPolicy,
         needs_certificate: bool,
     ) -> None:
+        from .routes import ROUTES  # see on_demand.py
+
         self._dispatcher = dispatcher
         self._cluster_id = cluster_id
         self._limits = limits
