@@ -89,7 +89,10 @@ GROUPS_release := --group release
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
-constraint = $(if $(filter newest,$(1)),,--constraint $(if $(filter lowest,$(1)),build/lowest.txt,constraints.txt))
+# Streamlit needs an older pyarrow than the one that is pinned, so its environment chooses its own.
+CONSTRAINTS_lowest := build/lowest.txt
+CONSTRAINTS_integrations := build/any-pyarrow.txt
+constraint = $(if $(filter newest,$(1)),,--constraint $(or $(CONSTRAINTS_$(1)),constraints.txt))
 
 CHECKS := .venv/checks/bin
 # pytest in an environment, against its wheel.
@@ -150,6 +153,7 @@ $(PYTHON_STAMP):
 	.venv/$*/bin/python -m pip install -q --no-compile --upgrade setuptools
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z0-9-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
+	sed '/^pyarrow==/d' constraints.txt >build/any-pyarrow.txt
 	$(call install,$*,$(call constraint,$*) $(GROUPS_$*) "$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])")
 	touch $@
 	$(eval NEW_ENVIRONMENTS += $*)
@@ -287,7 +291,9 @@ test-newest: .venv/newest/ready ## Unit and property tests with the newest depen
 
 .PHONY: constraints
 constraints: .venv/checks/ready ## Renew constraints.txt with the newest versions of all dependencies.
+	mkdir -p build && echo pyarrow >build/overrides.txt
 	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
+		--overrides build/overrides.txt \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
 		--group pyproject.toml:docs --group pyproject.toml:browser --group pyproject.toml:integrations \
