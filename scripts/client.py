@@ -34,8 +34,8 @@ CLIENT_PHRASES = {
 PHRASES = {
     SOURCE.name: CLIENT_PHRASES,
     "sender.py": {
-        "await in_thread(self.lease.release)": "self.lease.release()",
-        "await in_thread(self.lease.renew, ": "self.lease.renew(",
+        "await self.lease.in_thread(self.lease.release)": "self.lease.release()",
+        "await self.lease.in_thread(self.lease.renew, ": "self.lease.renew(",
     },
     "iterators.py": {NO_TRUTH: "return self._read_ahead()"},
     "transaction_queries.py": {NO_TRUTH: "return self.exists()"},

@@ -2,12 +2,14 @@
 
 import inspect
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from functools import cache
 from typing import Annotated, Any, TypeVar
 
 import typer
 from typer.core import HAS_RICH, TyperCommand
 
+from .local_directory import local_directory
 from .options import ClientOptions
 from .parsers import SHARED_OPTIONS, CommandGroup, group_option
 
@@ -66,24 +68,34 @@ def with_option_groups(command: Callable[..., None]) -> Callable[..., None]:
         return command
 
     def run(ctx: Any, **given: Any) -> None:
-        for name, kind in groups.items():
-            values = {each.name: given.pop(each.name) for each in fields_of(kind)}
-            if kind is ClientOptions and ctx.obj is not None:
-                typed = [each for each in values if ctx.get_parameter_source(each).name == "COMMANDLINE"]
-                given[name] = ctx.obj.in_shell({each: values[each] for each in typed})
-            else:
-                given[name] = kind(**values)
-        command(**given)
+        with ExitStack() as stack:
+            for name, kind in groups.items():
+                values = {each.name: given.pop(each.name) for each in fields_of(kind)}
+                given[name] = client_options(ctx, values, stack) if kind is ClientOptions else kind(**values)
+            command(**given)
 
     shown = sorted(own.values(), key=lambda each: each.annotation is ClientOptions)
     options = [field for each in shown for field in (fields_of(each.annotation) if each.name in groups else [each])]
     return with_signature(run, command, [*options, inspect.Parameter("ctx", BY_NAME, annotation=typer.Context)])
 
 
+def client_options(ctx: Any, values: dict[str, Any], stack: ExitStack) -> ClientOptions:
+    """The options of one command. `stack` closes its local directory."""
+    typed = {name: value for name, value in values.items() if ctx.get_parameter_source(name).name == "COMMANDLINE"}
+    shell: ClientOptions | None = ctx.obj
+    if shell is not None:
+        return shell.in_shell(typed)
+    options = ClientOptions(**values)
+    if options.local is None:
+        return options
+    command = ctx.command_path.partition(" ")[2]
+    return options.in_directory(stack.enter_context(local_directory(options.local, command)), typed)
+
+
 @cache
 def fields_of(group: type) -> list[inspect.Parameter]:
     fields = inspect.signature(group).parameters.values()
-    return [each.replace(kind=BY_NAME) for each in fields if each.name != "shell_client"]
+    return [each.replace(kind=BY_NAME) for each in fields if each.name not in ("shell_client", "directory")]
 
 
 def with_shared_options(callback: Callable[..., None], names: Iterable[str] = SHARED_OPTIONS) -> Callable[..., None]:

@@ -2,10 +2,13 @@
 
 import shlex
 import sys
+from contextvars import ContextVar
 from enum import IntEnum
+from pathlib import Path
 
 from .._internal.escaping import escaped
 from .._internal.host.system import IS_POSIX
+from .._internal.local.suggestions import with_directory
 from ..errors import (
     ConditionNotMet,
     DuplicateValue,
@@ -19,6 +22,9 @@ from ..errors import (
     TimedOut,
     Unavailable,
 )
+
+LOCAL_DIRECTORY: ContextVar[Path | None] = ContextVar("local_directory", default=None)
+"""The `--local` of the running command."""
 
 
 class ExitCode(IntEnum):
@@ -83,11 +89,17 @@ def error_message(error: RingholdError) -> str:
     'no answer in 10 s. To find out, run: ringhold resolve --request-id 00ff --anchor 7 -- k'
     """
     if error.reason == Reason.UNAUTHENTICATED:
-        return f"{error.message}. Set RINGHOLD_TOKEN, or --token-file to a file with a token"
+        variable = "" if LOCAL_DIRECTORY.get() else "RINGHOLD_TOKEN, or "
+        return f"{error.message}. Set {variable}--token-file to a file with a token"
     if not isinstance(error, InDoubt) or not error.request_id or not error.anchor or not error.key:
         return error.message
     options = f"--request-id {error.request_id.hex()} --anchor {error.anchor}"
     return f"{error.message}. To find out, run: ringhold resolve {options} -- {shell_quote(error.key)}"
+
+
+def runnable(message: str) -> str:
+    """The message, with the running command's `--local` added to the commands that it suggests."""
+    return with_directory(message, LOCAL_DIRECTORY.get())
 
 
 def shell_quote(argument: bytes) -> str:
@@ -125,4 +137,4 @@ def print_error(message: str) -> None:
 
 def print_note(line: str) -> None:
     """Print one line to stderr. It may contain any data."""
-    print(escaped(line), file=sys.stderr)
+    print(escaped(runnable(line)), file=sys.stderr)

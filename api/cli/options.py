@@ -4,13 +4,14 @@ import os
 import sys
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar, cast
 
 from .._internal.arguments import parse_endpoints
 from .._internal.host.files import plain_utf8
 from ..limits import MIB
 from .endpoints import check_endpoints
 from .errors import UsageError, cannot_read
+from .local_directory import LocalDirectory
 from .output import OutputFormat, OutputView, show
 from .parsers import checked_output, shared_option
 
@@ -25,16 +26,17 @@ INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
 Output = Annotated[OutputFormat, shared_option("output", callback=checked_output)]
 
 CONNECTION_SETTINGS = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
-CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")
+CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context", "local")
 
 
 class ClientOptions(NamedTuple):
     """The options that all client commands have. docs/reference/python.md says how contexts work.
 
-    Each field is an option, except `shell_client`, which the commands of a shell share.
+    Each field is an option, except `shell_client`, which the commands of a shell share, and the `directory` of `local`.
     """
 
     endpoints: Annotated[str | None, shared_option("endpoints", envvar="RINGHOLD_ENDPOINTS")] = None
+    local: Annotated[str | None, shared_option("local")] = None
     output: Output = OutputFormat.TABLE
     timeout_s: Annotated[float, shared_option("timeout", min=0.001)] = 10.0
     context: Annotated[str | None, shared_option("context", envvar="RINGHOLD_CONTEXT")] = None
@@ -43,14 +45,19 @@ class ClientOptions(NamedTuple):
     tls_key_file: Annotated[str | None, shared_option("tls_key_file", envvar="RINGHOLD_TLS_KEY_FILE")] = None
     token_file: Annotated[str | None, shared_option("token_file", envvar="RINGHOLD_TOKEN_FILE")] = None
     shell_client: "Client | None" = None
+    directory: LocalDirectory | None = None
 
     def connection(self) -> "ConnectionSettings":
         """How to connect. Raises InvalidRequest.
 
         The token is never an option, because other users of the machine can see those.
         """
-        from ..client._transport.contexts import connection_settings
+        from ..client._transport.contexts import ConnectionSettings, connection_settings
 
+        if self.directory is not None:
+            lease = self.directory.lease()
+            token = None if self.token_file else lease.token()
+            return ConnectionSettings(lease.endpoint, token_file=self.token_file, token=token)
         given = {name: getattr(self, name) for name in CONNECTION_SETTINGS}
         token = None if self.token_file else os.environ.get("RINGHOLD_TOKEN")
         return connection_settings({**given, "token": token}, self.context)
@@ -68,13 +75,29 @@ class ClientOptions(NamedTuple):
     def new_client(self, kind: type[AnyClient], config: "ClientConfig | None" = None) -> AnyClient:
         """A client whose endpoints are not checked. Raises InvalidRequest."""
         settings = self.connection()
+        if self.directory is not None:
+            from ..client._blocking.sender import sender_of
+
+            lease = self.directory.lease()
+            token = settings.token_source() if self.token_file else lease.token
+            client = kind(lease.endpoint, token=token, timeout=self.timeout_s, config=config)
+            sender_of(cast("Any", client)).lease = lease  # as in `Client.local`, which always creates and upgrades
+            return client
         tls = settings.tls or False
         return kind(
             addresses_of(settings), tls=tls, token=settings.token_source(), timeout=self.timeout_s, config=config
         )
 
+    def in_directory(self, directory: LocalDirectory, typed: Mapping[str, Any]) -> "ClientOptions":
+        """These options without the environment's, which are meant for a cluster. Raises CommandFailed."""
+        for name in sorted(set(CONNECTION_OPTIONS).intersection(typed) - {"local", "token_file"}):
+            raise UsageError(f"--local can't be combined with --{name.replace('_', '-')}")
+        return self._replace(directory=directory, token_file=typed.get("token_file"))
+
     def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
         """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
+        if self.local and "local" in typed and os.path.realpath(typed["local"]) == os.path.realpath(self.local):
+            typed = {name: value for name, value in typed.items() if name != "local"}  # a suggested command has it
         for name in set(CONNECTION_OPTIONS).intersection(typed):
             message = f"--{name.replace('_', '-')} is an option of `ringhold shell` itself, which keeps its connection"
             raise UsageError(message)

@@ -27,6 +27,11 @@ SHARED_OPTIONS = {
         "gRPC addresses of one or more nodes.",
         "gRPC addresses of nodes. One is enough; more are used if it is down. Default: 127.0.0.1:50051.",
     ),
+    "local": SharedOption(
+        "DIR",
+        "A local directory instead of a cluster.",
+        "A directory of `Client.local` instead of a cluster. The variables for connections are then ignored.",
+    ),
     "output": SharedOption(
         "FORMAT", "Output format: table, json or plain.", "Output format: table, json (one object per line) or plain."
     ),

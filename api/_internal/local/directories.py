@@ -1,5 +1,6 @@
 """The local directories that this process has open. See docs/guide/local.md."""
 
+import asyncio
 import atexit
 import os
 import threading
@@ -7,12 +8,14 @@ import weakref
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
-from ...errors import Reason, Unavailable
+from ...errors import Reason, RingholdError, Unavailable
 from ..host.durability import make_folder
 from ..host.system import now_s
 from .launching import DATA_LOCK_FILE, NodeHandle, launch_node
 from .locks import CLIENTS_FILE, GATE_FILE, DirectoryError, LockFile, locked_gate, wait_for_unused_node
+from .suggestions import with_directory
 
 READY_TIMEOUT_S = 60.0
 
@@ -140,6 +143,19 @@ class DirectoryLease:
                 directory.leases.remove(self)
                 if not directory.leases:
                     directory.detach()
+
+    def explain(self, error: RingholdError) -> RingholdError:
+        """Adds the directory to the commands that the error suggests."""
+        error.message = with_directory(error.message, self.path)
+        return error
+
+    @staticmethod
+    async def in_thread(method: Callable[..., None], *arguments: Any) -> None:
+        """Like `asyncio.to_thread`, but also works in an `atexit` function, where executors refuse work."""
+        if threading.main_thread().is_alive():
+            await asyncio.to_thread(method, *arguments)
+        else:
+            method(*arguments)
 
 
 def has_data(path: Path) -> bool:

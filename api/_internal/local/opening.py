@@ -1,14 +1,10 @@
 """Checks a request to open a local directory. Unlike the rest of the package, this module also loads on Windows."""
 
-import asyncio
 import os
-import threading
-from collections.abc import Callable
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from .... import __version__
 from ...errors import InvalidRequest, Reason
 from ..arguments import Duration, check_seconds
 from ..host.installation import has_nodes
@@ -27,7 +23,7 @@ def lease_directory(
     With `upgrade`, a node that this lease starts raises the directory to its own feature level.
     """
     if not has_nodes():
-        remedy = f"uninstall it, and run `pip install .` in a clone of Ringhold {__version__}"
+        remedy = "uninstall it, and run `pip install .` in a clone of Ringhold"
         raise ModuleNotFoundError(f"ringhold-client has no nodes and commands: {remedy}", name="ringhold.node")
     if not IS_POSIX:
         raise RuntimeError(NEEDS_POSIX)
@@ -52,11 +48,3 @@ def lease_directory(
     except (DirectoryError, OSError) as error:
         raise RuntimeError(f"can't open {path}: {error}") from None
     return lease
-
-
-async def in_thread(function: Callable[..., None], *arguments: Any) -> None:
-    """Like `asyncio.to_thread`, but also works in an `atexit` function, where executors refuse work."""
-    if threading.main_thread().is_alive():
-        await asyncio.to_thread(function, *arguments)
-    else:
-        function(*arguments)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from ..errors import runnable
 from ..output import (
     OutputView,
     Unwrapped,
@@ -32,7 +33,7 @@ def change_view(what: str, change: "ClusterChange") -> OutputView:
         table=lambda: stacked(
             styled(f"{what}: {moves_text(change)}"),
             *(styled(f"warning: {warning}", "yellow") for warning in change.warnings),
-            *([styled("To watch the progress, run: ringhold status --watch", "dim")] if change.moves else []),
+            *([styled(runnable("To watch the progress, run: ringhold status --watch"), "dim")] if change.moves else []),
         ),
         json=lambda: asdict(change),
         plain=lambda: tab_separated([[change.epoch]]),

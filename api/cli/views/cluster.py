@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
 from .. import deprecated
+from ..errors import runnable
 from ..index_values import index_value_text
 from ..output import (
     OutputView,
@@ -180,7 +181,9 @@ def version_lines(status: "ClusterStatus") -> "Iterator[Text]":
         yield styled(f"{level}; version {next(iter(names))}", "dim")
     supported = min((each.feature_level_max for each in nodes), default=0)
     if supported > status.feature_level:
-        yield styled(f"all nodes support feature level {supported}; to enable it: ringhold cluster upgrade", "yellow")
+        yield styled(
+            runnable(f"all nodes support feature level {supported}; to enable it: ringhold cluster upgrade"), "yellow"
+        )
 
 
 def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..._internal.indexes.time_zones import abbreviated
+from ..errors import runnable
 from ..output import Json, OutputView, borderless_table, count_text, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ def failure_lines(index: "DeclaredIndex") -> list["RenderableType"]:
 def created_view(index: "DeclaredIndex") -> OutputView:
     sentences = {
         "READY": f"index {index.name} is ready",
-        "BUILDING": f"index {index.name} is being built; `ringhold index list` shows the progress",
+        "BUILDING": runnable(f"index {index.name} is being built; `ringhold index list` shows the progress"),
         "FAILED": f"the build of index {index.name} has failed",
     }
     unknown = f"index {index.name} is declared; its state is unknown while a partition does not answer"
@@ -85,7 +86,7 @@ def rebuilt_view(index: "DeclaredIndex") -> OutputView:
     elif successor.state == "FAILED":
         sentence = f"the rebuild of index {index.name} has failed, and the index stays as it was"
     else:
-        sentence = f"index {index.name} is being rebuilt; `ringhold index list` shows the progress"
+        sentence = runnable(f"index {index.name} is being rebuilt; `ringhold index list` shows the progress")
     return OutputView(
         table=lambda: stacked(styled(sentence), *failure_lines(successor or index)),
         json=lambda: definition_json(index),
@@ -106,7 +107,7 @@ def warning_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
 
     lines = [f"{each.name} {text}" for each in indexes if (text := outdated_text(each))]
     if lines:
-        lines.append("`ringhold index rebuild NAME` brings an index to the latest rules.")
+        lines.append(runnable("`ringhold index rebuild NAME` brings an index to the latest rules."))
     lines += filter(None, map(empty_build_text, indexes))
     return [styled(line, "yellow") for line in lines]
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from ..._internal.documents.json_forms import found_value_json, index_value_json, record_json
 from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
 from .. import deprecated
+from ..errors import runnable
 from ..index_values import index_value_text
 from ..output import (
     Json,
@@ -282,7 +283,7 @@ def query_explanation_view(explained: "QueryExplanation", *, is_chosen: bool = F
     if explained.nodes:
         rows.append(("time", f"{explained.gather_ms:.1f} ms for the nodes, {explained.merge_ms:.1f} ms to merge"))
     if explained.advice:
-        rows.append(("advice", explained.advice))
+        rows.append(("advice", runnable(explained.advice)))
     for each in explained.nodes:
         work = f"{each.examined:,} examined, {each.matches:,} sent, {each.elapsed_ms:.1f} ms"
         rows.append((f"node {each.node}", f"{count_text(each.partitions, 'partition')}, {work}"))

@@ -22,7 +22,6 @@ from ..._internal.arguments import (
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue
 from ..._internal.indexes.selections import requested_definition
-from ..._internal.local.opening import lease_directory
 from ..._internal.redirects import REDIRECTS
 from ...errors import (
     InDoubt,
@@ -197,6 +196,7 @@ class AsyncClient:
         Raises RuntimeError if the directory contains unrelated files, is in use by a server or belongs to a cluster of
         several nodes. With only `ringhold-client` installed, it raises ModuleNotFoundError.
         """
+        from ..._internal.local.opening import lease_directory
 
         config = config or ClientConfig()
         if isinstance(config, ClientConfig) and config.diagnostics is None:

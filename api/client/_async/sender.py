@@ -8,7 +8,6 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
-from ..._internal.local.opening import in_thread
 from ..._internal.redirects import Target
 from ...errors import RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
@@ -92,7 +91,7 @@ class AsyncSender:
                 await self._original.close()
         finally:
             if self.lease is not None:
-                await in_thread(self.lease.release)
+                await self.lease.in_thread(self.lease.release)
 
     def redirected(self, target: Target | None) -> "AsyncSender":
         """The sender to use for a test cluster, or the original one for None. That one refuses calls in between."""
@@ -167,7 +166,7 @@ class AsyncSender:
             return await run_in_flow(connections.traffic, call, self.run)
         if self.lease is not None and self.lease.needs_renewal():
             connections.check_usable()
-            await in_thread(self.lease.renew, self.core.routing.move_to)
+            await self.lease.in_thread(self.lease.renew, self.core.routing.move_to)
         effect = connections.start(call)
         while True:
             if isinstance(effect, SendRequest):  # `match` takes three times as long
@@ -175,7 +174,7 @@ class AsyncSender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                raise effect.error
+                raise effect.error if self.lease is None else self.lease.explain(effect.error)
             elif isinstance(effect, SendAll):
                 event = AllEnded(await connections.send_all(effect.sends))
             else:
@@ -187,7 +186,7 @@ class AsyncSender:
         await asyncio.sleep(seconds)
         if self.lease is not None and self.lease.needs_renewal():
             with suppress(Unavailable):  # only the call knows whether its write may have been applied
-                await in_thread(self.lease.renew, self.core.routing.move_to)
+                await self.lease.in_thread(self.lease.renew, self.core.routing.move_to)
 
 
 class HasSender(Protocol):

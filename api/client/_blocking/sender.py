@@ -173,7 +173,7 @@ class Sender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                raise effect.error
+                raise effect.error if self.lease is None else self.lease.explain(effect.error)
             elif isinstance(effect, SendAll):
                 event = AllEnded(connections.send_all(effect.sends))
             else:

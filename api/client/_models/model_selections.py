@@ -498,7 +498,7 @@ class PlannedSelection:
 
     def in_own_terms(self, message: str) -> str:
         """What a node says of a missing index, with the advice for a model in place of its commands."""
-        reason = _COMMAND.sub("", message).replace("run `ringhold index rebuild`", "call rebuild_indexes()")
+        reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", _COMMAND.sub("", message))
         if not self.order.paths or not (needs_values := _NEEDS_VALUES.search(reason)):
             return f"{reason}. {self.advice()}"
         reason = reason[: needs_values.start()]

@@ -10,6 +10,7 @@ from rich.console import RenderableType
 from rich.table import Table
 
 from ....api._internal.wire.addresses import parse_address
+from ....api.cli.errors import runnable
 from ....api.cli.output import OutputFormat, OutputView, count_text, show, stacked, styled, tab_separated
 
 EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}
@@ -107,6 +108,6 @@ def findings_table(findings: Sequence[Finding]) -> Iterator[RenderableType]:
         message = f"{each.node}: {each.message}" if each.node else each.message
         table.add_row(styled(each.level, STYLES[each.level]), styled(each.check), styled(message))
         if each.advice:
-            table.add_row("", "", styled(each.advice, "bold"))
+            table.add_row("", "", styled(runnable(each.advice), "bold"))
     levels = Counter(each.level for each in findings)
     yield from (table, "", f"{count_text(levels['failure'], 'failure')}, {count_text(levels['warning'], 'warning')}")

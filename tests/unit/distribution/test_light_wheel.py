@@ -164,7 +164,8 @@ def test_it_says_what_to_install(site: Path) -> None:
     command = run_python(site, "-m", "ringhold", "status")
     assert (command.returncode, command.stderr) == (1, f"ringhold: {advice}")
     assert run_python(site, "-c", "from ringhold.testing import LocalCluster").stderr.endswith(advice)
-    assert run_python(site, "-c", "import ringhold; ringhold.Client.local('data')").stderr.endswith(advice)
+    without_version = advice.rpartition(" ")[0]
+    assert without_version in run_python(site, "-c", "import ringhold; ringhold.Client.local('data')").stderr
     extra = run_python(
         site, "-c", "from ringhold.api._internal.host.installation import *; print(install_command('xlsx'))"
     )
