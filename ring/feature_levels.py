@@ -116,4 +116,4 @@ CHECKED_BATCH_IDS_LEVEL = 5
 # Level 6
 
 CROSS_SHARD_QUERIES_LEVEL = 6
-"""Leaders validate the queries of a transaction across shards, and replicas recognize the parts of such a one."""
+"""Leaders validate a transaction's queries across shards, and replicas recognize its parts."""

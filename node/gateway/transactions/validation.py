@@ -106,9 +106,12 @@ class Validation(Question):
             return await self._observers.confirm(request)
         timeout_s = router.retry_policy.timeout_s(self._deadline, self._unconfirmed)
         try:
-            return (await router.request(node, groups[0], Request(confirm=request), timeout_s)).confirm
+            answer = await router.request(
+                node, groups[0], Request(confirm=request), timeout_s, self._deadline, led=groups
+            )
         except PEER_ERRORS:  # no other node has this observer
             return CONFIRMATION_LOST
+        return answer.confirm
 
     def _is_as_read(self) -> bool:
         replies = [each.reply for each in self._observations]
