@@ -18,6 +18,7 @@ from ringhold import DuplicateValue, Index, InvalidRequest, Patch, Set, Transact
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.client.operations import CompareRead
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.node.gateway.leader.observers import OBSERVER_S_MAX
 
 pytestmark = pytest.mark.long
 
@@ -168,6 +169,24 @@ async def test_sixteen_callers_that_check_and_insert_all_finish(filter_of, owner
     async with six_accounts(nodes=3) as accounts:
         assert len(set(await asyncio.gather(*map(open_account, range(16))))) == 16
     assert next(runs) <= 16 * runs_max
+
+
+@virtual_time
+async def test_a_transaction_commits_although_its_locks_take_longer_than_an_observer_lasts():
+    def delayed(prepare):
+        async def slowly(*arguments):
+            await pass_time(OBSERVER_S_MAX + 0.5)
+            return await prepare(*arguments)
+
+        return slowly
+
+    async def function(txn):
+        txn.set("sum", Account("bob", balance=await total(txn)))
+
+    async with six_accounts() as accounts:
+        with patched(seams.ATTEMPTS_PREPARE_AND_CONFIRM, delayed):
+            await accounts.transaction(function, timeout=10)
+        assert (await accounts.get("sum")).value.balance == 600
 
 
 @virtual_time

@@ -63,7 +63,10 @@ from .local_query import LocalQueries
 from .recent_changes import KEY_OVERHEAD_BYTES, RecentChanges
 
 OBSERVER_S_MAX = 3.0
-"""How long an observer waits for the second round. A transaction that takes longer to get its locks starts again."""
+SLOW_OBSERVER_S_MAX = 30.0
+"""How long an observer waits for the second round. A transaction that misses the first limit retries with the second.
+
+The first is short because a transaction that fails in the first round leaves its observers behind."""
 
 OBSERVERS_BYTES_MAX = 32 * MIB
 """Beyond this size the oldest observers are dropped. They usually belong to transactions that have already failed."""
@@ -166,7 +169,7 @@ class Observers:
         self._engine = engine
         self._topology = topology
         self._rng = rng
-        self._lifetime_s = OBSERVER_S_MAX * timeout_factor
+        self._timeout_factor = timeout_factor
         self._changes = RecentChanges(groups.before_write)
         self._observers: dict[bytes, Observer] = {}
         """By id, the oldest first."""
@@ -174,7 +177,7 @@ class Observers:
 
     async def serve_observe(self, request: Request) -> Reply:
         try:
-            async with asyncio.timeout(request.timeout_ms / 1000 or self._lifetime_s):
+            async with asyncio.timeout(request.timeout_ms / 1000 or OBSERVER_S_MAX):
                 return Reply(observe=await self.observe(request.observe))
         except TimeoutError as error:
             raise RequestLost("the ranges were not read in time") from error
@@ -200,7 +203,7 @@ class Observers:
         self._observers[reply.observer] = observer
         try:
             await self._read(observer, request, reply)
-            self._keep(reply.observer, request.ByteSize())
+            self._keep(reply.observer, request)
         except (NotComparable, CatalogDiffers, Damaged):  # the transaction's next query reports any damage
             reply.is_not_comparable = True
         finally:
@@ -280,12 +283,13 @@ class Observers:
             if stored := self._engine.get(row_key(group, key)):
                 observer.expiries.append((group, key, split_expiry(verify_checksum(stored))[1]))
 
-    def _keep(self, observer_id: bytes, request_bytes: int) -> None:
+    def _keep(self, observer_id: bytes, request: ObserveRequest) -> None:
         if (observer := self._observers.get(observer_id)) is None:
             return
-        observer.timer = asyncio.get_running_loop().call_later(self._lifetime_s, self._drop, observer_id)
+        lifetime_s = (SLOW_OBSERVER_S_MAX if request.is_slow else OBSERVER_S_MAX) * self._timeout_factor
+        observer.timer = asyncio.get_running_loop().call_later(lifetime_s, self._drop, observer_id)
         items = observer.examined + len(observer.keys) + len(observer.machines)
-        observer.size = 2 * request_bytes + sum(map(len, observer.keys)) + items * KEY_OVERHEAD_BYTES
+        observer.size = 2 * request.ByteSize() + sum(map(len, observer.keys)) + items * KEY_OVERHEAD_BYTES
         self._bytes += observer.size
         while self._bytes > OBSERVERS_BYTES_MAX:
             self._drop(next(iter(self._observers)))

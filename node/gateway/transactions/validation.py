@@ -70,6 +70,7 @@ class Validation(Question):
         self._deadline = deadline
         self._observations: list[Observation] = []
         self._unconfirmed = 0
+        self._is_slow = False
 
     async def holds(self) -> bool:
         """Runs both rounds for a transaction that takes no locks. Raises as `observe`."""
@@ -95,6 +96,7 @@ class Validation(Question):
         if all(each == CONFIRMATION_UNCHANGED for each in answers):
             return True
         self._unconfirmed += 1
+        self._is_slow |= CONFIRMATION_LOST in answers
         # Two transactions that have met each other's locks would meet them again. Their clients take turns instead.
         self.has_failed = CONFIRMATION_LOCKED in answers or self._unconfirmed >= VALIDATIONS_MAX
         return False
@@ -134,7 +136,8 @@ class Validation(Question):
 
     def request(self, groups: Sequence[int]) -> Request:
         keys = [key for _, key, _ in self._conditions]
-        return Request(observe=ObserveRequest(groups=groups, read_tokens=self._tokens, keys=keys))
+        observe = ObserveRequest(groups=groups, read_tokens=self._tokens, keys=keys, is_slow=self._is_slow)
+        return Request(observe=observe)
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
         sent = reply.observe

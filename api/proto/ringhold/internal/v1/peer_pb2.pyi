@@ -1492,14 +1492,16 @@ class Attempts(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ObserveRequest(_message.Message):
-    __slots__ = ("groups", "read_tokens", "keys")
+    __slots__ = ("groups", "read_tokens", "keys", "is_slow")
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     READ_TOKENS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
+    IS_SLOW_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
     read_tokens: _containers.RepeatedScalarFieldContainer[bytes]
     keys: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., read_tokens: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    is_slow: bool
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., read_tokens: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ..., is_slow: bool = ...) -> None: ...
 
 class ObserveReply(_message.Message):
     __slots__ = ("refused", "observer", "digests", "versions", "is_not_comparable")
