@@ -75,6 +75,20 @@ sys.stdin.read()
 print(client.increment("n"), flush=True)
 """
 
+WORKERS = """
+import ctypes, multiprocessing, os, sys
+from ringhold import Client
+
+client = Client.local(sys.argv[1], timeout=60)
+if not (child := ctypes.PyDLL(None).fork()):  # without Python's hooks, like uWSGI
+    sys.exit()
+os.waitpid(child, 0)
+worker = multiprocessing.get_context("fork").Process(target=client.increment, args=["n"])
+worker.start()
+worker.join()
+print(client.increment("n"))
+"""
+
 SERVICE = """
 import atexit, json, os, pathlib, signal, sys
 
@@ -255,6 +269,15 @@ def test_a_fork_outlives_a_killed_application(tmp_path: Path) -> None:
         parent.stdin.close()
         assert parent.stdout.read() == b"4\n"
     wait_until_stopped(tmp_path)
+
+
+@pytest.mark.long
+def test_forked_workers_share_the_client_and_the_node_of_their_parent(tmp_path: Path) -> None:
+    """Neither the start nor the exit of a worker closes the directory."""
+    with start(WORKERS, tmp_path) as parent:
+        assert parent.stdout.read() == b"2\n"
+    assert read_identity(tmp_path).generation == 1
+    assert nodes_of(tmp_path) == []
 
 
 @pytest.mark.long

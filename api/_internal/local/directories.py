@@ -34,6 +34,10 @@ class OpenDirectory:
         self._clients: LockFile | None = None
 
     @property
+    def is_attached(self) -> bool:
+        return self._clients is not None
+
+    @property
     def is_replaced(self) -> bool:
         """Whether the directory was deleted or moved while it was open, as by a notebook cell that starts afresh."""
         return self._clients is not None and not self._clients.is_at(self.path / CLIENTS_FILE)
@@ -191,8 +195,10 @@ class _DetachAtExit:
 
     def __del__(self) -> None:
         for directory in list(_DIRECTORIES.values()):
-            with directory.mutex:
-                directory.detach()
+            # Since Python 3.13, a forked worker of multiprocessing drops the exit functions before it uses its clients.
+            if directory.is_attached:
+                with directory.mutex:
+                    directory.detach()
 
 
 os.register_at_fork(after_in_child=_disown_all)

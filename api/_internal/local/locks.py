@@ -38,6 +38,7 @@ class LockFile:
 
     def __init__(self, path: Path, flags: int = 0) -> None:
         self.descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW | flags, FILE_MODE)
+        self._pid = os.getpid()
 
     def try_exclusive(self) -> bool:
         return self._try(fcntl.LOCK_EX)
@@ -71,7 +72,8 @@ class LockFile:
 
     def close(self) -> None:
         """Releases the lock, even if a forked process has a copy of the descriptor."""
-        self.unlock()
+        if self._pid == os.getpid():  # uWSGI forks without Python's hooks, so its workers share their parent's lock
+            self.unlock()
         os.close(self.descriptor)
 
 
