@@ -132,7 +132,7 @@ class IndexCheck:
 
 def refusal(key: bytes, problem: str) -> RestoreRefused:
     return RestoreRefused(
-        f"the cluster would reject {format_key(key)}: {problem}. Remove the index with `ringhold index drop`"
+        f"the cluster would reject {format_key(key)}: {problem}. Remove the index with `ringhold index drop NAME`"
     )
 
 
@@ -141,7 +141,7 @@ def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> 
     has_many = level >= LATEST_RULES_LEVEL
     total = sum(definition_of(each).places for each in indexes) if has_many else len(indexes)
     limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
-    remedy = "remove some with `ringhold index drop`"
+    remedy = "remove some with `ringhold index drop NAME`"
     if total > limit:
         raise RestoreRefused(
             f"the cluster would have {total} declared indexes, and at most {limit} are allowed: {remedy}"

@@ -1,5 +1,6 @@
 """Checks a backup and the cluster that shall get it, and says what a restore would do. It changes no record."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -113,8 +114,8 @@ class RestorePlanner:
         if not keeps_records and not options.overwrite and call(has_records, client, self._target):
             where = "has records under this prefix" if self._target else "is not empty"
             raise RestoreRefused(
-                f"the cluster {where}. To keep them, add --only-missing. To delete them and restore the backup, add "
-                "--overwrite"
+                f"the cluster {where}. To keep its records, add --only-missing. To delete them and restore the "
+                "backup, add --overwrite"
             )
         listed = call(client.list_indexes)
         declared = [each for each in listed if each.state != "DROPPING"]
@@ -270,7 +271,7 @@ class RestorePlanner:
             elif position.only_missing:
                 self._events.note(f"warning: {differs}, and keeps its own")
             else:
-                raise RestoreRefused(f"{differs}: remove it with `ringhold index drop`")
+                raise RestoreRefused(f"{differs}: remove it with `ringhold index drop {shlex.quote(index.name)}`")
         check_room([*declared, *(each for each in indexes if each.name not in present)], level)
         return indexes
 
@@ -299,7 +300,7 @@ class RestorePlanner:
             if index.state in ("BUILDING", "FAILED"):
                 raise RestoreRefused(
                     f"the unique index {index.name!r} is {index.state}, so the records can't be checked against it: "
-                    "wait until it is ready, or remove it with `ringhold index drop`"
+                    f"wait until it is ready, or remove it with `ringhold index drop {shlex.quote(index.name)}`"
                 )
             names.append(index.name)
         return names

@@ -91,6 +91,8 @@ def error_message(error: RingholdError) -> str:
     if error.reason == Reason.UNAUTHENTICATED:
         variable = "" if LOCAL_DIRECTORY.get() else "RINGHOLD_TOKEN, or "
         return f"{error.message}. Set {variable}--token-file to a file with a token"
+    if error.reason == Reason.INDEX_NEEDED:
+        return error.message.replace("give allow_scan", "add --allow-scan")
     if not isinstance(error, InDoubt) or not error.request_id or not error.anchor or not error.key:
         return error.message
     options = f"--request-id {error.request_id.hex()} --anchor {error.anchor}"

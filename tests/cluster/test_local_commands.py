@@ -8,7 +8,7 @@ from releases.local_directory import FIXTURE
 from releases.stopped_clusters import unpack
 from support.local_directories import nodes_of
 
-from ringhold import Client, InvalidRequest
+from ringhold import Client, InvalidRequest, RingholdWarning, Set
 from ringhold.node.cli.app import main
 from ringhold.node.datadir.folder import FORMAT, read_identity
 
@@ -51,10 +51,24 @@ def test_suggested_commands_work_while_a_script_has_the_directory_open(run) -> N
         client.set("a", '{"n": 1}')
         with pytest.raises(InvalidRequest) as refused:
             list(client.query({"n": 1}, allow_scan=False))
-        run(str(refused.value).partition("To create an index: ")[2])
+        command = str(refused.value).partition("To create an index: ")[2]
+        assert client.query({"n": 1}, allow_scan=True).explain().advice.endswith(command)
+        assert "add --allow-scan" in run("""query '{"n": 1}' --local 'my data'""", 2)
+        run(command)
         suggestion = run("index drop by_x --local 'my data'", 3).split("`")[1]
         assert "by_n" in run(suggestion)
         assert run("get a -o plain --local 'my data'") == '{"n": 1}'
+
+
+@pytest.mark.exhaustive
+def test_the_command_in_a_warning_works(run) -> None:
+    """It creates the index in the directory."""
+    with Client.local("my data", timeout=60) as client:
+        client.batch([Set(f"k{n}", f'{{"n": {n}}}') for n in range(6_000)])
+        with pytest.warns(RingholdWarning, match="sorted in memory") as warned:
+            list(client.query(order_by="n", limit=1))
+        run(str(warned[0].message).partition("To create an index: ")[2])
+        assert [each.name for each in client.list_indexes()] == ["by_n"]
 
 
 @pytest.mark.exhaustive

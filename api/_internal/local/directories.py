@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from ...errors import Reason, RingholdError, Unavailable
+from ...errors import Reason, Unavailable
 from ..host.durability import make_folder
 from ..host.system import now_s
 from .launching import DATA_LOCK_FILE, NodeHandle, launch_node
@@ -148,10 +148,8 @@ class DirectoryLease:
                 if not directory.leases:
                     directory.detach()
 
-    def explain(self, error: RingholdError) -> RingholdError:
-        """Adds the directory to the commands that the error suggests."""
-        error.message = with_directory(error.message, self.path)
-        return error
+    def runnable(self, message: str) -> str:
+        return with_directory(message, self.path)
 
     @staticmethod
     async def in_thread(method: Callable[..., None], *arguments: Any) -> None:

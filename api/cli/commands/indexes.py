@@ -1,5 +1,6 @@
 """The commands that create, list, rebuild and drop declared indexes. See docs/guide/indexes.md."""
 
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -85,8 +86,8 @@ def advice_after_failure(failed: "DeclaredIndex") -> str:
         return f"records have explicit entries named {failed.name}: drop the index, and create it with another name"
     return (
         f"index {failed.name} can't take {count_text(failed.records_failed, 'record')}{uncounted(failed)}. "
-        "Correct or delete them and repeat this command, or remove the index with `ringhold index drop` and declare "
-        "other fields"
+        "Correct or delete them and repeat this command, or remove the index with "
+        f"`ringhold index drop {shlex.quote(failed.name)}` and declare other fields"
     )
 
 

@@ -207,7 +207,7 @@ class AsyncDiagnostics:
         self, warnings: Iterable[str], order_by: Sequence[str], warn: Callable[[str], None] | None = None
     ) -> None:
         """Issues a node's warnings. The node sees only the matches, which may all lack an optional sort field."""
-        for message in warnings:
+        for message in map(self.sender.runnable, warnings):
             if message.startswith(ABSENT_SORT_FIELD):
                 paths = (call_rules.sort_field(each).path for each in order_by)
                 path = next((each for each in paths if message.startswith(f"{ABSENT_SORT_FIELD} {each!r}")), None)

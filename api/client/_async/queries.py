@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from copy import copy
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
@@ -173,7 +174,7 @@ class AsyncQuery(AsyncResults[Item]):
         while await fetch_page(self._send, pages, self._diagnostics) is not None:
             pass
         assert pages.explanation is not None, "there is always a first page"
-        return pages.explanation
+        return replace(pages.explanation, advice=self._diagnostics.sender.runnable(pages.explanation.advice))
 
     def _set_selects_all(self, selects_all: bool) -> None:
         """No index could narrow a read of all records, so it needs no `allow_scan`. Deletes and patches still do.

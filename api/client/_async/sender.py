@@ -174,13 +174,18 @@ class AsyncSender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                raise effect.error if self.lease is None else self.lease.explain(effect.error)
+                effect.error.message = self.runnable(effect.error.message)
+                raise effect.error
             elif isinstance(effect, SendAll):
                 event = AllEnded(await connections.send_all(effect.sends))
             else:
                 await self._pause(effect.seconds)
                 event = SleepEnded()
             effect = connections.handle(call, event)
+
+    def runnable(self, message: str) -> str:
+        """For a local directory, adds `--local` to the commands that a node's message suggests."""
+        return message if self.lease is None else self.lease.runnable(message)
 
     async def _pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -173,13 +173,18 @@ class Sender:
             elif isinstance(effect, Finish):
                 return effect.result
             elif isinstance(effect, Fail):
-                raise effect.error if self.lease is None else self.lease.explain(effect.error)
+                effect.error.message = self.runnable(effect.error.message)
+                raise effect.error
             elif isinstance(effect, SendAll):
                 event = AllEnded(connections.send_all(effect.sends))
             else:
                 self._pause(effect.seconds)
                 event = SleepEnded()
             effect = connections.handle(call, event)
+
+    def runnable(self, message: str) -> str:
+        """For a local directory, adds `--local` to the commands that a node's message suggests."""
+        return message if self.lease is None else self.lease.runnable(message)
 
     def _pause(self, seconds: float) -> None:
         time.sleep(seconds)
