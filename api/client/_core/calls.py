@@ -333,6 +333,7 @@ class Call(ABC, Generic[Result]):
         if self._proximity is not None and self._kind is not TopologyRequest:
             has_failed = isinstance(event, AttemptFailed) and not isinstance(event.error, KeyNotFound | InvalidRequest)
             self._proximity.record(self._address, inf if has_failed else now - self._chosen_at)
+            self._tried.add(self._address)  # also after a refusal, because another replica may be idle
         on_response, on_error = self._on_response, self._on_error
         if on_response is not None:  # a reference cycle would keep the request until a garbage collection
             self._on_response = self._on_error = None
@@ -453,7 +454,7 @@ class Call(ABC, Generic[Result]):
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
         routing = self._context.routing
-        if self._proximity is not None:
+        if self._proximity is not None and self._kind is not TopologyRequest:  # the nearest node may be cut off
             self._chosen_at = now
             if replicas := routing.healthy_replicas(partition, self._tried, now):
                 return self._proximity.choose(replicas, self._context.rng)

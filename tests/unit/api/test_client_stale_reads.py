@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from ringhold import Get, Set
-from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.pages import Pages
@@ -104,3 +104,25 @@ def test_the_staleness_of_a_query_is_that_of_its_oldest_page() -> None:
         ages.append(pages.behind_ms)
     assert ages == [3, 12, 12, None, None]
     assert pages.stale
+
+
+def core_near_b() -> ClientCore:
+    core = core_with_one_partition()
+    for _ in range(10):
+        call = core.get("k", None, "stale")
+        latency_s = 0.001 if call.start(0.5).address == "b:1" else 0.06
+        call.handle(ResponseReceived(kv_pb2.GetResponse()), 0.5 + latency_s)
+    return core
+
+
+def test_a_stale_read_leaves_an_overloaded_replica() -> None:
+    call = core_near_b().get("k", None, "stale")
+    assert call.start(1.0).address == "b:1"
+    call.handle(AttemptFailed(error_for("OVERLOADED", "busy")), 1.0)
+    assert call.handle(SleepEnded(), 1.1).address == "a:1"
+
+
+def test_a_stale_read_asks_the_leader_for_the_topology() -> None:
+    """A nearest replica that is cut off would never report itself as dead."""
+    effect = core_near_b().get("k", None, "stale").start(ClientConfig().topology_age_s_max + 1)
+    assert (effect.request, effect.address) == (cluster_pb2.TopologyRequest(), "a:1")
