@@ -193,3 +193,11 @@ async def test_the_reservation_of_a_failed_worker_hides_no_job(monkeypatch):
             with pytest.raises(ZeroDivisionError):
                 await waiting.patch_first(TAKEN, skip_locked=True)
         assert [rank_of(await waiting.patch_first(TAKEN, skip_locked=True)) for _ in range(5)] == [2, 3, 4, 5, 1]
+
+
+@virtual_time
+async def test_workers_read_their_candidates_in_pages_that_the_nodes_allow():
+    async with tasks_through("collection", page_items_max=10) as query:
+        waiting = query(OPEN, order_by="rank", page_size=10)
+        taken = await asyncio.gather(*(waiting.patch_first(TAKEN, skip_locked=True) for _ in range(3)))
+        assert sorted(map(rank_of, taken)) == [1, 2, 3]

@@ -112,7 +112,7 @@ class QueryPages(Pages):
         if self._skip and self.keeps is not None:
             request.limit = self._page_size
         elif self._first_limit:
-            request.limit = self._first_limit
+            request.limit = min(self._first_limit, self._page_size)
         self._first_limit = 0
         request.sorted_limit = self._sorted_limit()
         return request
