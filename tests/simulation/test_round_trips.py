@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from simulation.test_index_builds import settled, soon
-from simulation.test_patch_first import KEYS, adding, take, with_jobs
+from simulation.test_patch_first import KEYS, adding, stalled, take, with_jobs
 from simulation.test_patch_matches import fields
 from simulation.world.network import NetworkConditions
 from support.simulated_cluster import cluster, put
@@ -79,3 +79,16 @@ async def test_a_waiting_worker_is_refused_before_it_is_too_late_to_deliver_a_jo
         assert set(errors) == {Overloaded}
         await pass_time(1)
         assert (await fields(node, keys=KEYS)).count(None) == len(errors) < len(KEYS) - 2
+
+
+@virtual_time
+async def test_one_slow_claim_does_not_refuse_workers_with_short_timeouts():
+    async with cluster() as made:
+        node = await with_jobs(made)
+        slow, go_on = await stalled(node, "_patched", adding())
+        await pass_time(1)
+        go_on.set()
+        await slow
+        requests = [adding(f'{{"a": {{"$gte": {-at}}}, "n": null}}') for at in range(4)]  # they share no read
+        claims = await asyncio.gather(*(node.gateway.patch_first(each, node._clock.now() + 0.9) for each in requests))
+        assert sorted(each.record.key for each in claims) == KEYS[1:5]

@@ -5,8 +5,10 @@ The notes make all attempts of a request send the same commands (first_notes.py)
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
+from statistics import median_low
 from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
@@ -56,7 +58,10 @@ SKIPPING_CANDIDATES_MAX = 256
 RESERVED_ROUNDS = 3
 RESERVED_S_MAX = 1.0
 """A call stops waiting for rivals when it only has time for this many rounds. A patch that starts just before the
-deadline is applied after the caller has given up. The limit keeps one slow round from ending the waits of all calls."""
+deadline is applied after the caller has given up."""
+
+TIMED_ROUNDS = 5
+"""A round's time is the median of this many, so that one failover or lock does not end the waits of other calls."""
 
 GATHERING_S_MAX = 0.25
 """How long calls gather for a read while the earlier ones are at work. Raising it: one slow call delays more others."""
@@ -112,8 +117,8 @@ class FirstPatches:
         self._limits = limits
         self._rng = rng
         self._rivals = Rivals()
-        self._round_s = 0.0
-        """How long the last successful note and patch took."""
+        self._rounds_s = deque([0.0], maxlen=TIMED_ROUNDS)
+        """How long the note and the patch took in the last successful rounds."""
 
     async def patch(
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -186,7 +191,7 @@ class FirstPatches:
                 if (record := await self._patched(call, choice)) is not None:
                     if choice == own:
                         self._rivals.succeeded(record.key, record.version, record.value)
-                        self._round_s = self._router.clock.now() - started
+                        self._rounds_s.append(self._router.clock.now() - started)
                     return record
         message = f"nothing was changed: {ROUNDS_MAX} times, another write has changed the first match before this one"
         raise error_for(Reason.CONDITION_NOT_MET, message)
@@ -229,7 +234,7 @@ class FirstPatches:
 
     async def _wait_for(self, rival: Attempt, deadline: float) -> None:
         """Raises Overloaded."""
-        reserved_s = min(RESERVED_ROUNDS * self._round_s, RESERVED_S_MAX)
+        reserved_s = min(RESERVED_ROUNDS * median_low(self._rounds_s), RESERVED_S_MAX)
         if not await wait_at_most(rival.ended, deadline - reserved_s - self._router.clock.now()):
             message = "other calls were still patching the first matches; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"})
