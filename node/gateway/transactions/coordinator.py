@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack
 from itertools import chain
+from math import inf
 from typing import Any
 
 import msgspec
@@ -188,6 +189,7 @@ class Coordinator:
         finally:
             shared.stop_waiting_for(plan)
         await shared.ended.wait()
+        plan.shared_until = -inf  # an attempt of its own loses its locks as early as any other
         return (await self._run_set([plan], deadline))[0]
 
     def _id_for_claims(self) -> bytes:
