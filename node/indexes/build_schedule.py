@@ -18,6 +18,13 @@ class BuildSchedule:
     >>> schedule.observe_commit(0.06, round_trips=1)
     >>> schedule.end_round(steps=1, took_s=0.1, factor=1.0), schedule.partitions
     (0.0, 2)
+
+    On nodes that lack CPU even the fastest commit is slow. So the lower the factor, the less waiting counts as rest:
+
+    >>> schedule = BuildSchedule()
+    >>> schedule.observe_commit(0.25, round_trips=1)
+    >>> schedule.end_round(steps=1, took_s=0.25, factor=0.25), schedule.partitions
+    (0.6875, 1)
     """
 
     def __init__(self) -> None:
@@ -32,7 +39,7 @@ class BuildSchedule:
 
     def end_round(self, *, steps: int, took_s: float, factor: float) -> float:
         """Returns the pause. At the full rate a build rests as long as it works, and waiting counts as rest."""
-        waited_s = min(self._waited_s, took_s)
+        waited_s = min(self._waited_s, took_s) * factor
         self._waited_s = 0.0
         rest_s = (took_s - waited_s) / factor
         # Add as many steps as can take their rest during one round trip.

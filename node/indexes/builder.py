@@ -123,10 +123,11 @@ class IndexBuilder:
             return PAUSE_S_MAX if is_blocked else 0.0
         now = clock.now()
         factor = pacer.observe_work(Job.INDEX_BUILD, now)
-        pause_s = self._schedule.end_round(
-            steps=steps, took_s=now - began, factor=1.0 if pacer.is_idle(now) else factor
-        )
-        return min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
+        if pacer.is_idle(now):
+            factor = 1.0
+        pause_s = self._schedule.end_round(steps=steps, took_s=now - began, factor=factor)
+        # Slow steps always reach the limit, so a fixed one would disable the pacer on slow nodes.
+        return min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX / factor)
 
     async def _advance(self, group: int) -> bool:
         """Returns whether the group has taken a step."""
