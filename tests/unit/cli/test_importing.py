@@ -17,7 +17,7 @@ from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
-from ringhold.api.bulk import loading, repeated_keys
+from ringhold.api.bulk import loading, repeated_keys, storing
 from ringhold.api.bulk.importing import BadLines, load_records, partial_result_text
 from ringhold.api.bulk.loading import Loader, line_ranges
 from ringhold.api.bulk.rows import NewRecord
@@ -225,6 +225,17 @@ def test_a_batch_that_times_out_is_resolved_and_stored_once(
     assert ended == CommandResult(0, b"imported 12 records, 0 bad lines\n", "")
     assert len(cluster.store.rows) == 12
     assert sorted(answered) == ([] if is_applied else sorted(cluster.store.rows))
+
+
+def test_a_failed_row_is_not_sent_again_after_a_later_row_of_its_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    client: Any = FailingClient({})
+    busy = error_for("OVERLOADED", "busy")
+    answers = {(b"1", b"2", b"3", b"4"): [busy, 7, 8, busy], (b"4",): [9]}
+    monkeypatch.setattr(storing, "store_batch", lambda _, rows: answers.pop(tuple(row.value for row in rows)))
+    with Loader(client=client, leaders=[None], on_rejected=print, on_complete=lambda *_: None) as loader:
+        records = (NewRecord(line, key.encode(), b"%d" % line, {}) for line, key in enumerate("aabb", start=1))
+        load_records(records, loader, BadLines(20, print), lambda _: None)
+    assert (loader.stored, loader.error, answers) == (4, None, {})
 
 
 def test_a_long_list_of_lines_is_cut() -> None:
