@@ -5,10 +5,11 @@ from dataclasses import dataclass
 from datetime import datetime, time
 from decimal import Decimal
 from enum import Enum
+from typing import Annotated
 
 import pytest
 from model.cluster import client_of
-from pydantic import BaseModel, Field, create_model, model_validator
+from pydantic import AfterValidator, BaseModel, Field, create_model, model_validator
 from support.virtual_time import virtual_time
 
 from ringhold import Codec, Index
@@ -141,3 +142,21 @@ async def test_a_transaction_can_move_a_record_to_another_shard_unchanged():
         moved = await client.get(target)
         assert digits(moved.value) == digits(STORED) | {"count": 1}
         assert (moved.indexes, moved.ttl_s) == ({"tag": [b"t"]}, pytest.approx(600, abs=10))
+
+
+@virtual_time
+async def test_an_update_hides_nothing_from_an_index_and_revives_no_excluded_field():
+    class User(BaseModel):
+        __indexes__ = (Index("by_email", "email"),)
+        email: Annotated[str, AfterValidator(str.lower)]
+        password: str = Field("", exclude=True)
+
+    async with client_of() as client:
+        users = client.collection(User, prefix="u/")
+        await users.ensure_indexes()
+        await client.set("u/1", '{"email": "Ann@example.com"}')
+        await users.update("1", lambda _: User(email="ann@example.com"))
+        assert await users.count_matches("by_email", "ann@example.com") == 1
+        await client.set("v", '{"email": "a", "password": "old"}')
+        await client.with_codec(Codec.json(User)).update("v", lambda _: User(email="a"))
+        assert (await client.get("v")).value == b'{"email":"a"}'

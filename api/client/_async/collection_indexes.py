@@ -24,7 +24,7 @@ from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
 from .._core.wire import CheckedTuple
 from .._models.clock_gaps import has_gaps
-from .._models.model_checks import MissedRecords, RecordChecker, misplacement
+from .._models.model_checks import MissedRecords, RecordChecker, derived_values, misplacement
 from .._models.model_declarations import indexes_of_model
 from .._models.model_indexes import ModelIndex
 from .._models.model_selections import PlannedSelection, indexed_fields
@@ -79,6 +79,9 @@ class AsyncCollectionIndexes:
         if check_str("name", name) not in self._indexes:
             raise ModelMismatch(f"{self._keys.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
         return self._indexes[name]
+
+    def entries(self, text: bytes) -> list[set[bytes] | None]:
+        return [derived_values(index.definition, text) for index in self._indexes.values()]
 
     async def ensure(self, *, wait: bool, check_records: bool, timeout: Duration | None) -> list[DeclaredIndex]:
         """See `AsyncCollection.ensure_indexes`."""

@@ -180,12 +180,14 @@ class AsyncView(Generic[Decoded]):
         try:
             if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
                 return encoded
-            from .._models.model_records import LoadedRecord  # most applications never need to load it
+            from .._models.model_objects import is_same  # most applications never need these modules
+            from .._models.model_records import LoadedRecord
 
-            record = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json)
-        except (ValueError, LookupError, TypeError, AttributeError):  # a value that does not decode is replaced
-            return encoded
-        return record.updated(value)
+            merged = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json).updated(value)
+            # A field that the type reads but never writes must not come back with its old value.
+            return merged if is_same(self.codec.decode(merged), self.codec.decode(encoded)) else encoded
+        except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+            return encoded  # a value that does not decode is replaced
 
     def _encode(self, value: Decoded) -> bytes:
         if type(value) is Record:

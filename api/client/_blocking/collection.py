@@ -157,7 +157,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
     Integer and UUID keys are stored as strings, and results have keys of the `key_type`. Each key has one spelling:
     with `key_type=int`, passing the key "007" or reading such a record raises ModelMismatch. Counts and writes by
-    filter include these records, and the first such call warns if one is among the first or last 50 keys. `check` lists
+    filter include these records, and such a write warns if one is among the first or last 50 keys. `check` lists
     them all. Errors, `check` and `on_refused` always report keys as bytes.
 
     With a `shard_key`, each key starts with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
@@ -315,8 +315,9 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
     def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
-        encoded = self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
-        return self._keys.checked(whole_key, encoded)
+        if stored is None:
+            return self._keys.checked(whole_key, self._writer.encode(value))
+        return self._keys.checked(whole_key, self._writer.encode_over(stored, value, self._indexes.entries))
 
     def _patched(self, record: Record, changes: Mapping[str, object] | None, edits: EditOptions) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""

@@ -273,19 +273,21 @@ def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
     return found
 
 
-def has_several_entries(definition: IndexDefinition, text: bytes) -> bool:
+def derived_values(definition: IndexDefinition, text: bytes) -> set[bytes] | None:
+    """Returns the values of a record's entries in an index, or None if the index refuses the record."""
     try:
-        return len(deriver_of(replace(definition, prefix=b"", filter=None)).entries(b"", text)) > 1
-    except NotIndexable:  # the index has earlier rules, by which it may have several
-        return True
+        return {value for _, value in deriver_of(definition).entries(definition.prefix, text)}
+    except NotIndexable:
+        return None
+
+
+def has_several_entries(definition: IndexDefinition, text: bytes) -> bool:
+    values = derived_values(replace(definition, filter=None), text)
+    return values is None or len(values) > 1  # an index with earlier rules may have several for a refused record
 
 
 def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:
-    deriver = deriver_of(definition.of_one_field(place))
-    try:
-        return {value for _, value in deriver.entries(b"", text)}
-    except NotIndexable:
-        return set()
+    return derived_values(definition.of_one_field(place), text) or set()
 
 
 def unique_index_mistakes(

@@ -76,7 +76,7 @@ class LoadedRecord:
         """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
         return self._text(self.value, Overlay(in_type_of))
 
-    def updated(self, value: Any) -> bytes:
+    def updated(self, value: Any, index_entries: Callable[[bytes], object] | None = None) -> bytes:
         """Like `rewritten`, but a field that has not changed stays as it is stored.
 
         The model may read it with a loss, as a float does with digits, or an enum with a member of a newer version.
@@ -84,6 +84,8 @@ class LoadedRecord:
         spared = self._text(value, SparingOverlay())
         if self._stored == self._before or spared == (rewritten := self.rewritten(value)):
             return spared
+        if index_entries is not None and index_entries(spared) != index_entries(rewritten):
+            return rewritten  # queries and unique indexes must see the value that the application has written
         # A validator that upgrades old records may misread a mix of old and new fields.
         meant = self._as_read(rewritten)
         is_misread = meant is not None and self._as_read(spared) != meant and self._as_read(meant) == meant

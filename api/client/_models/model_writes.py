@@ -48,13 +48,13 @@ class ModelWriter:
         """The JSON of an object. Raises TypeError for one of another class."""
         return self.checked(value, unchecked_json)
 
-    def encode_over(self, stored: bytes, value: Any) -> bytes:
+    def encode_over(self, stored: bytes, value: Any, index_entries: Callable[[bytes], object] | None = None) -> bytes:
         """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced."""
         try:
             record = LoadedRecord(stored=stored, load=partial(load_model, self.model))
         except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
-        return self.checked(value, record.updated)
+        return self.checked(value, partial(record.updated, index_entries=index_entries))
 
     def checked(self, value: Any, write: Callable[[Any], bytes], validated: Collection[Path] = ()) -> bytes:
         """What `write` makes of an object, if that loads as the object.
