@@ -267,6 +267,9 @@ async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
             await orders.query({"status": Status.PAID}).count()
         assert "call ensure_indexes() first" in refused.value.message
         await orders.ensure_indexes()
+        with pytest.raises(InvalidRequest, match="To find None") as refused:
+            await orders.query({"note": None}).count()
+        assert "$or" not in refused.value.message
         await client.set("o/old", '{"client": "ann", "address": {"city": "Ulm"}}')
         for number in range(1, 10):
             created = datetime(2026, 1, number, tzinfo=UTC)

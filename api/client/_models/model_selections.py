@@ -499,6 +499,8 @@ class PlannedSelection:
     def in_own_terms(self, message: str) -> str:
         """What a node says of a missing index, with the advice for a model in place of its commands."""
         reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", _COMMAND.sub("", message))
+        if "$or" not in str(self._given):  # the collection has added it, for the stored forms of a value
+            reason = re.sub(r"\. Each branch of \$or needs an index, and .*? has none", "", reason)
         if not self.order.paths or not (needs_values := _NEEDS_VALUES.search(reason)):
             return f"{reason}. {self.advice()}"
         reason = reason[: needs_values.start()]
@@ -527,6 +529,8 @@ class PlannedSelection:
         last = self.order.named or ranges[:1]
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
+        if not fields and any(value is None for _, value in selected_values(self._given)):
+            return "To find None through an index, also filter on the value of another indexed field."
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
