@@ -1332,17 +1332,8 @@ class AsyncClient:
         * `key_type`: the type of the keys in results: int, UUID, str or bytes. Integer and UUID keys are stored as
           strings.
         """
-        from .collection import AsyncCollection
-
-        self._sender.connections.check_usable()
-        return AsyncCollection(
-            client=self,
-            model=model,
-            prefix=to_bytes("prefix", prefix),
-            index_prefix=index_prefix,
-            on_loss=on_loss,
-            shard_key=shard_key,
-            key_type=key_type,
+        return self.namespace(prefix).collection(
+            model, index_prefix=index_prefix, on_loss=on_loss, shard_key=shard_key, key_type=key_type
         )
 
     # `make client` adds `mapping` here. The methods of a dictionary can only block.

@@ -115,7 +115,6 @@ from .collection_matches import (
     count_tested,
     count_values,
     counted_by_nodes,
-    in_order_of_values,
     pages_of,
     pages_with_warning,
     records_of,
@@ -129,6 +128,7 @@ from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
+from .paging import in_order_of_values
 from .queries import AsyncQuery
 from .run import Result, read_and_write
 from .sampler import Scope

@@ -1326,17 +1326,8 @@ class Client:
         * `key_type`: the type of the keys in results: int, UUID, str or bytes. Integer and UUID keys are stored as
           strings.
         """
-        from .collection import Collection
-
-        self._sender.connections.check_usable()
-        return Collection(
-            client=self,
-            model=model,
-            prefix=to_bytes("prefix", prefix),
-            index_prefix=index_prefix,
-            on_loss=on_loss,
-            shard_key=shard_key,
-            key_type=key_type,
+        return self.namespace(prefix).collection(
+            model, index_prefix=index_prefix, on_loss=on_loss, shard_key=shard_key, key_type=key_type
         )
 
     def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:

@@ -116,7 +116,6 @@ from .collection_matches import (
     count_tested,
     count_values,
     counted_by_nodes,
-    in_order_of_values,
     pages_of,
     pages_with_warning,
     records_of,
@@ -130,6 +129,7 @@ from .diagnostics import Diagnostics
 from .iterators import Results
 from .match_patches import MatchPatches
 from .migrations import PageMigration
+from .paging import in_order_of_values
 from .queries import Query
 from .run import Result, read_and_write
 from .sampler import Scope

@@ -10,7 +10,7 @@ from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
-from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields, without_directions
+from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
 from ..._internal.program_warnings import warn_program
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
@@ -23,7 +23,7 @@ from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import Results
-from .paging import MOVING_RECORDS
+from .paging import MOVING_RECORDS, in_order_of_values
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -257,8 +257,3 @@ def count_values(
             value = split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole
             counts[value] = counts.get(value, 0) + 1
     return in_order_of_values(counts)
-
-
-def in_order_of_values(counts: Mapping[bytes | None, int]) -> list[ValueCount]:
-    ordered = sorted(counts, key=lambda each: (each is not None, each))
-    return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]

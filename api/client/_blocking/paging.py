@@ -2,7 +2,7 @@
 """Fetches the pages of scans, counts, bulk deletes and index listings."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
@@ -74,15 +74,17 @@ def warn_of_moving_records(sender: Sender) -> None:
 
 
 def value_counts(pages: Iterator[Any]) -> list[ValueCount]:
-    sums: dict[tuple[bool, bytes], int] = {}
+    counts: dict[bytes | None, int] = {}
     for page in pages:
         for each in page.value_counts:
-            found = each.HasField("value"), each.value
-            sums[found] = sums.get(found, 0) + each.count
-    return [
-        ValueCount(decode_index_value(encoded) if is_set else None, count)
-        for (is_set, encoded), count in sorted(sums.items())
-    ]
+            value = each.value if each.HasField("value") else None
+            counts[value] = counts.get(value, 0) + each.count
+    return in_order_of_values(counts)
+
+
+def in_order_of_values(counts: Mapping[bytes | None, int]) -> list[ValueCount]:
+    ordered = sorted(counts, key=lambda each: (each is not None, each))
+    return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]
 
 
 def delete_pages(sender: Sender, request: Any, timeout_s: float) -> int:

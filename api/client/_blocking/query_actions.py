@@ -10,7 +10,7 @@ from ..operations import EDIT_NAMES, Patch
 from ..results import Record
 from .diagnostics import Diagnostics
 from .paging import delete_pages
-from .sender import Sender, sender_of
+from .sender import sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
@@ -50,11 +50,6 @@ class StoredActions:
         self._criteria = criteria
         self._timeout_s = timeout_s
 
-    @property
-    def _sender(self) -> Sender:
-        """Not stored, because a test may redirect the client."""
-        return sender_of(self._client)
-
     def within(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> None:
         """From now on reports keys and records as a view does."""
         self._key_prefix = key_prefix
@@ -66,7 +61,8 @@ class StoredActions:
 
     def delete(self) -> int:
         self._diagnostics.before_bulk_write()
-        return delete_pages(self._sender, DeleteByCriteriaRequest(criteria=self._criteria), self._timeout_s)
+        request = DeleteByCriteriaRequest(criteria=self._criteria)
+        return delete_pages(sender_of(self._client), request, self._timeout_s)
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
         from .match_patches import patch_matches
@@ -81,9 +77,10 @@ class StoredActions:
         patch = Patch(b"", changes, **edits)
         patch._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
-        call = self._sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
+        sender = sender_of(self._client)
+        call = sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
         self._diagnostics.before_patch_first(patch, order_by)
-        record, warnings = self._sender.run(call)
+        record, warnings = sender.run(call)
         self._diagnostics.relay(warnings, order_by, warn_after_write)
         if record is None:
             self._diagnostics.after_result(record)
