@@ -69,7 +69,8 @@ def python_scalars(value: Any) -> Any:
         return value
     if type(value) is dict:
         return {python_scalar(name): python_scalars(each) for name, each in value.items()}
-    if type(value) in (list, tuple, set, frozenset):
+    is_container = type(value) in (list, tuple, set, frozenset)
+    if is_container:
         return type(value)(map(python_scalars, value))
     return python_scalar(value)
 
