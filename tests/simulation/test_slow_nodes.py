@@ -62,6 +62,18 @@ def test_a_slow_leader_gets_each_request_once() -> None:
     run(scenario, 3)
 
 
+def test_a_partial_page_does_not_wait_for_a_slow_leader() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        leader = await start(cluster)
+        gateway = next(each for each in cluster.machines if each is not leader)
+        SlowNode(leader, 60.0)
+        async with asyncio.timeout(SLOW_S):
+            page = await call_through(cluster, gateway, kv_pb2.ScanRequest(prefix=KEY, allow_partial=True))
+        assert page.missing_partitions
+
+    run(scenario, 3)
+
+
 def test_a_transaction_commits_although_a_step_is_slow() -> None:
     """Its first attempt counts as stuck and loses its locks, but the next one gets more time."""
 

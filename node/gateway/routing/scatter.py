@@ -18,10 +18,12 @@ class Question(ABC):
     """What `ask_leaders` asks of groups. It keeps the answers.
 
     is_stale: any replica may answer, so a refusal says nothing about the leader.
+    allows_partial: the caller prefers an incomplete answer to waiting for a slow node.
     first_backoff: the number of failures that the first pause counts; see `RetryPolicy.pause`.
     """
 
     is_stale = False
+    allows_partial = False
     first_backoff = 0
 
     def __init__(self, router: Router) -> None:
@@ -90,7 +92,7 @@ async def ask_node(
         if node == router.node_id:
             refusals = await question.ask_here(groups)
         else:
-            led = None if question.is_stale else groups  # another replica can answer instead of a slow one
+            led = None if question.is_stale or question.allows_partial else groups  # neither needs a slow node
             while True:
                 request = router.journeys.prepare(question.request(groups), deadline)
                 reply = await router.request(node, groups[0], request, timeout_s, deadline, led=led)

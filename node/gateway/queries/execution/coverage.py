@@ -129,7 +129,7 @@ class PageQuestion(Question):
         self.page = GatheredPage(self.is_stale)
         self._local_queries = coverage.local_queries
         self._spec = spec
-        self._allows_partial = reading.allows_partial
+        self.allows_partial = reading.allows_partial
         self._groups = groups
         self._gathering = gathering
         self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
@@ -279,7 +279,7 @@ class PageQuestion(Question):
 
     def gives_up(self, missing: Sequence[int], rounds: int) -> bool:
         """Raises DataLoss for groups without a healthy replica, unless the page may be partial."""
-        if self._allows_partial:  # the second round follows redirects; a third would wait for elections
+        if self.allows_partial:  # the second round follows redirects; a third would wait for elections
             return rounds == 2 or self.router.is_isolated
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
