@@ -245,9 +245,9 @@ IN_CORES = [
     Ban(r"\bos\.environ\b|(?<![\w.])open\(", "take it as an argument"),
 ]
 IN_TESTS = [
-    # In these, the length of an outage, the pace of a workload or the delay of a node are part of the scenario.
+    # In these, the length of an outage and the pace of a workload are part of the scenario.
     Ban(r"\btime\.sleep\(", "poll for the condition", ("kubernetes/test_scaling.py", "monitoring/test_monitoring.py")),
-    Ban(r"\basyncio\.sleep\((?!0\))", "poll for the condition", ("api/test_client_direct.py",)),
+    Ban(r"\basyncio\.sleep\((?!0\))", "poll for the condition"),
     # That file checks that the mocks in the tests of released programs still work.
     Ban(r"\bunittest\b", "a fake from beside the Protocol", unless=("tests/surface/test_deprecated.py",)),
 ]

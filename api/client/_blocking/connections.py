@@ -15,12 +15,14 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeVar, cast
 from weakref import ref
 
 import grpc
+from google.protobuf.empty_pb2 import Empty
 
 from ..._internal.host.forks import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
 from ..._internal.host.system import WAIT_S_MAX
@@ -71,9 +73,22 @@ SIDE_BY_SIDE_S_MAX = 0.05
 """How long one thread waits for the responses of several calls. A slow one must not delay the retries of the others."""
 
 
-class BlockingChannel(NamedTuple):
+@dataclass(slots=True)
+class BlockingChannel:
     channel: grpc.Channel
     stubs: Stubs
+    has_answered: bool = False
+
+    def connect(self, timeout_s: float) -> float:
+        """Waits for a ping, and returns how long that took. Raises grpc.RpcError only if it times out."""
+        began_at = now_s()
+        try:
+            self.stubs[Empty](Empty(), timeout=timeout_s)
+            self.has_answered = True
+        except grpc.RpcError as error:
+            if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
+                raise
+        return now_s() - began_at
 
 
 class RequestAhead(NamedTuple):
@@ -280,10 +295,12 @@ class BlockingConnections:
             opened = self._pool.opened.get(send.address) or self._pool.open(send.address)
         stub = opened.stubs[type(send.request)]
         abandon = partial(self._close_channel, send.address, opened)
-        is_watched = False
+        is_watched, left_s = False, send.timeout_s
         try:
+            if send.silence_s < left_s and not opened.has_answered:  # `abandon` would restart a slow handshake
+                left_s -= opened.connect(send.silence_s)
             is_watched = send.silence_s < inf and self._watchdog.watch(send, abandon)
-            timeout_s = send.timeout_s if is_watched else min(send.timeout_s, send.silence_s)
+            timeout_s = left_s if is_watched else min(left_s, send.silence_s)
             response = stub(send.request, timeout=timeout_s, metadata=send.metadata)
         except grpc.RpcError:
             if is_watched and not self._watchdog.forget(abandon):
@@ -295,6 +312,7 @@ class BlockingConnections:
             return AttemptFailed(error_for(Reason.NO_ENDPOINT, "the connection was closed before the request was sent"))
         finally:
             self._watchdog.forget(abandon)
+        opened.has_answered = True
         self._watchdog.record_answer(send.address)
         return ResponseReceived(response)
 
@@ -343,8 +361,8 @@ class BlockingConnections:
         if threading.get_ident() != self._stream_thread:  # a greenlet of the parent, which the fork has copied
             return ResponseReceived(None)
         unsent, silence_s = UnsentRequests(), self._config.watch_silence_s_max
-        channel, stubs = self._pool.open_unshared(send.address)
-        stream = self._stream = stubs[WatchRequest](iter(unsent), metadata=send.metadata)
+        opened = self._pool.open_unshared(send.address)
+        stream = self._stream = opened.stubs[WatchRequest](iter(unsent), metadata=send.metadata)
         received_at = now_s()
 
         def cancel_if_silent() -> float | None:
@@ -368,7 +386,7 @@ class BlockingConnections:
             watchdog.stop()
             stream.cancel()
             unsent.put(None)
-            channel.close()
+            opened.channel.close()
         return ResponseReceived(None) if self._is_closed or FORKS.is_forking else silent_stream()
 
     def _cancel_stream(self) -> None:
@@ -378,8 +396,8 @@ class BlockingConnections:
     def _disconnect(self) -> None:
         with self._lock:
             channels = self._pool.take_all()
-        for channel, _ in channels:
-            channel.close()
+        for opened in channels:
+            opened.channel.close()
 
 
 def connect(config: ClientConfig, address: str, tls: ChannelTls | None) -> BlockingChannel:

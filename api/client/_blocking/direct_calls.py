@@ -13,7 +13,7 @@ from .._core.config import ClientConfig
 from .._core.liveness import PING_SHARE, is_silent
 from .._transport.channels import now_s
 from .._transport.direct_pool import DirectPool
-from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
+from .._transport.direct_socket import DirectSocket, connection_lost, is_of_the_connection, no_answer, not_accepted
 from .watchdog import Watchdog
 
 SIGNAL_DELAY_S_MAX = 0.5
@@ -83,7 +83,7 @@ class RequestInFlight:
                 number, kind, _, _, body = frame
                 if kind in (RESPONSE, ERROR) and number == taken.last_number:
                     event = taken.event_of(kind, body, self._parse)
-                    return event, not (is_ending or pinged_at < inf or taken.reader.unread_bytes)
+                    return event, not is_ending
                 if kind == GOODBYE and number < taken.last_number:
                     return not_accepted("the node is closing it"), False
                 if kind not in (GOODBYE, PONG):
@@ -145,8 +145,3 @@ def call_directly(pool: DirectPool, send: SendRequest, config: ClientConfig, wat
     """Returns the response or the error, within `send.timeout_s`. None if the request must use gRPC."""
     sent = send_directly(pool, send, config, watchdog)
     return sent.result() if isinstance(sent, RequestInFlight) else sent
-
-
-def is_of_the_connection(error: Exception) -> bool:
-    """False for a TimeoutError that a signal handler has raised to end the call. The system's have a number."""
-    return not isinstance(error, OSError) or error.errno is not None or isinstance(error, ConnectionError)

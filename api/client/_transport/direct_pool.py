@@ -91,7 +91,7 @@ class DirectPool:
         while (taken := sockets.take_idle()) is not None:
             is_young = now - taken.used_at < KEPT_IDLE_S_MAX and now - taken.opened_at < KEPT_AGE_S_MAX
             # A request to a node that has ended would be in doubt, though it was known not to arrive.
-            if is_young and not taken.wait_readable(0):
+            if is_young and taken.is_idle():
                 return taken
             taken.close()
         if now >= sockets.paused_until and not sockets.opener and len(sockets.open_sockets()) < SOCKETS_MAX:

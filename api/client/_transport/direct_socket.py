@@ -19,6 +19,7 @@ from ..._internal.host.forks import FORKS
 from ..._internal.wire.addresses import Address
 from ..._internal.wire.frames import (
     HEAD,
+    PONG,
     PREAMBLE,
     REQUEST,
     RESPONSE,
@@ -127,6 +128,18 @@ class DirectSocket:
         self.reader.feed(received)
         return True
 
+    def is_idle(self) -> bool:
+        """Whether nothing has arrived since the last response. Discards the PONGs that a response has overtaken."""
+        try:
+            while self.reader.unread_bytes or (self.wait_readable(0) and self.read()):
+                if (frame := self.reader.take()) is None or frame[1] != PONG:
+                    return False
+        except (OSError, InvalidFrame) as error:
+            if not is_of_the_connection(error):
+                raise
+            return False
+        return True
+
     def wait_readable(self, seconds: float) -> bool:
         """Returns False after `seconds`. Raises OSError."""
         if self._poll is None:
@@ -208,3 +221,8 @@ def not_accepted(cause: object) -> AttemptFailed:
     return AttemptFailed(
         error_for(Reason.NO_ENDPOINT, f"the connection ended before the node took the request: {cause}")
     )
+
+
+def is_of_the_connection(error: Exception) -> bool:
+    """False for a TimeoutError that a signal handler has raised to end the call. The system's have a number."""
+    return not isinstance(error, OSError) or error.errno is not None or isinstance(error, ConnectionError)

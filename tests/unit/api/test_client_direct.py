@@ -5,6 +5,7 @@ import signal
 import threading
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -25,7 +26,6 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 
 PATIENT = ClientConfig(attempt_timeout_s=60, bulk_attempt_timeout_s=60)
-SLOW_S = 1.5
 
 
 class Node:
@@ -35,6 +35,7 @@ class Node:
         self.address = self.http_address = ""
         self.sets: list[tuple[str, kv_pb2.SetRequest]] = []
         self.waiting = 0
+        self.topologies = 0
         self.direct = self.dispatcher("direct")
 
     def dispatcher(self, front: str):
@@ -43,6 +44,7 @@ class Node:
         return dispatcher_of({METHODS[f"{CLUSTER}/Topology"]: self.topology, **by_method})
 
     async def topology(self, _request, _deadline) -> cluster_pb2.TopologyResponse:
+        self.topologies += 1
         node = {"id": IDENTITY[1], "grpc_address": self.address, "http_address": self.http_address}
         partition = {"leader": 0, "leader_age_ms": 0, "log_time_ms": 1_000}
         return cluster_pb2.TopologyResponse(cluster_id=IDENTITY[0], epoch=1, nodes=[node], partitions=[partition])
@@ -58,8 +60,9 @@ class Node:
 
     async def set(self, front: str, request: kv_pb2.SetRequest, deadline) -> kv_pb2.SetResponse:
         self.sets.append((front, request))
-        if request.key == b"slow":
-            await asyncio.sleep(SLOW_S)
+        if request.key == b"slow":  # after its attempt timeout, a waiting client checks the leaders every second
+            earlier = self.topologies
+            await until(lambda: self.topologies >= earlier + 2 or len(self.sets) > 1)
         await self.get(front, request, deadline)
         return kv_pb2.SetResponse(version=1)
 
@@ -237,6 +240,35 @@ async def test_a_slow_node_gets_a_request_once(node: Node, connect, front: str) 
             await until_direct(client)
         await client.set("slow", "v")
     assert [served_by for served_by, _ in node.sets] == [front]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", [InThread], indirect=True)
+async def test_a_response_that_precedes_its_pong_keeps_the_connection(node: Node, connect) -> None:
+    async with relay_to(node.served.port, round_trip_s=0.6) as relay:
+        node.http_address = f"127.0.0.1:{relay.port}"
+        async with connect(replace(PATIENT, keepalive_s=0.4, keepalive_timeout_s=60, connect_timeout_s=60)) as client:
+            await until_direct(client)
+            assert [(await client.get("k")).value for _ in range(2)] == [b"direct"] * 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", [InThread], indirect=True)
+async def test_a_slow_handshake_outlives_its_attempt(node: Node, connect, caplog: pytest.LogCaptureFixture) -> None:
+    """Otherwise each call to a distant leader would restart it. Meanwhile, the given endpoint serves the retries."""
+    caplog.set_level("DEBUG", "ringhold.client")
+    async with (
+        relay_to(int(node.address.rpartition(":")[2]), round_trip_s=600) as relay,
+        connect(ClientConfig(attempt_timeout_s=DefaultSeconds(0.1), connect_timeout_s=600, direct=False)) as client,
+    ):
+        node.address = f"127.0.0.1:{relay.port}"
+
+        async def has_failed_twice() -> bool:
+            await client.get("k")
+            return caplog.text.count(f"Get failed at {node.address}") >= 2
+
+        await poll_until(has_failed_twice)
+        assert relay.connections <= 1
 
 
 @pytest.mark.long
