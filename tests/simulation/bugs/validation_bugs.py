@@ -1,7 +1,7 @@
 """Planted bugs that each omit one rule from the validation of queries across shards (P16)."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any
 
@@ -17,8 +17,7 @@ from ..world import seams
 from ..world.patches import patched
 
 
-@contextmanager
-def accepting(ignored: int) -> Iterator[None]:
+def accepting(ignored: int) -> AbstractContextManager[None]:
     """Leaders confirm the reads instead of giving this answer."""
 
     def lenient(original: Any) -> Any:
@@ -28,8 +27,7 @@ def accepting(ignored: int) -> Iterator[None]:
 
         return confirm
 
-    with patched(seams.OBSERVERS_CONFIRM, lenient):
-        yield
+    return patched(seams.OBSERVERS_CONFIRM, lenient)
 
 
 @contextmanager
