@@ -12,7 +12,7 @@ from support.releases import FORMAT_5
 
 from ringhold import Client, Index, Set
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 PREFIX = "note/"
 NOTES = range(10, 22)

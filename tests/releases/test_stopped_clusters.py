@@ -66,7 +66,9 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 @SOURCES
 @EACH_ENGINE
-@pytest.mark.parametrize(("version", "stored_level"), [(3, 2), (4, 3), (5, 4), (6, 5)])
+@pytest.mark.parametrize(
+    ("version", "stored_level"), [(3, 2), pytest.param(4, 3, marks=pytest.mark.long), (5, 4), (6, 5)]
+)
 def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
     """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""
     cluster = source(tmp_path, version, engine)
