@@ -11,9 +11,9 @@ from support.virtual_time import pass_time
 
 from ringhold import Set
 from ringhold.api.errors import Unavailable
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, usage_pb2
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import group_of_partition
+from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -111,6 +111,24 @@ def test_a_leader_that_does_not_work_is_given_up(fault: str) -> None:
             await asyncio.gather(set_by_client(cluster), call_through(cluster, gateway, kv_pb2.SetRequest(key=KEY)))
 
     run(scenario, 5)
+
+
+@pytest.mark.parametrize("fault", ["frozen", "slow"])
+def test_an_administrative_change_waits_only_for_a_working_leader(fault: str) -> None:
+    """The gateway answers pings, so the client would not repeat the request."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await start(cluster)
+        leader = next(each for each in cluster.machines if each.node.groups.is_leader(SYSTEM_GROUP))
+        gateway = next(each for each in cluster.machines if each is not leader)
+        if fault == "frozen":
+            leader.process.paused_callbacks = []
+        else:
+            SlowNode(leader, SLOW_S)
+        await call_through(cluster, gateway, usage_pb2.ChangeQuotaRequest(prefix=KEY, bytes_max=1000))
+        assert [each.prefix for each in gateway.node.topology_store.topology.quotas] == [KEY]
+
+    run(scenario, 3)
 
 
 def test_a_write_without_a_quorum_is_not_left_in_doubt() -> None:
