@@ -8,6 +8,7 @@ virtual (benchmarks/virtual_loop.py).
 import asyncio
 import itertools
 import random
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -86,6 +87,7 @@ class MemorySession(Generic[FrameKind]):
         self._kind: type[FrameKind] = kind
         self._node_id = node_id
         self._peer_id = peer_id
+        self._in_flight: deque[bytes] = deque()  # timers with equal deadlines may fire in any order
 
     @property
     def peer_id(self) -> str:
@@ -97,7 +99,8 @@ class MemorySession(Generic[FrameKind]):
 
     def send_now(self, frame: FrameKind, /) -> None:
         self._network.frames += 1
-        asyncio.get_running_loop().call_later(LATENCY_S, self._deliver, frame.SerializeToString())
+        self._in_flight.append(frame.SerializeToString())
+        asyncio.get_running_loop().call_later(LATENCY_S, self._deliver)
 
     def bytes_received(self) -> int:
         return 0
@@ -109,7 +112,8 @@ class MemorySession(Generic[FrameKind]):
     def close(self) -> None:
         """Does nothing: this network never blocks."""
 
-    def _deliver(self, encoded: bytes) -> None:
+    def _deliver(self) -> None:
+        encoded = self._in_flight.popleft()
         other = self._network.sessions[self._kind, self._peer_id, self._node_id]
         self._network.handlers[self._kind, self._peer_id].frame_received(other, self._kind.FromString(encoded))
 
