@@ -483,7 +483,8 @@ def fill_set(
 
 def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterable[IndexValue]:
     """Returns the values of an index, given one value or several."""
-    if isinstance(single := python_scalar(values), INDEX_VALUE):
+    single = values if type(values) in (str, bytes, int) else python_scalar(values)
+    if isinstance(single, INDEX_VALUE):
         return (single,)
     if isinstance(values, Mapping | bytearray | memoryview) or not isinstance(values, Iterable):
         raise wrong_type(f"indexes[{name!r}]", f"{INDEX_VALUE_TYPES}, or a list of them", values)

@@ -226,10 +226,11 @@ class CoalescingQueue:
         """
         for operation in operations:
             operation.is_sent = True
-        patience_s = (min(operation.deadline for operation in operations) - now) / 2
+        deadlines = [operation.deadline for operation in operations]
+        patience_s = (min(deadlines) - now) / 2
         if patience_s > attempt_s and operations[0].send.silence_s < inf:
             return SharedCall(operations, patience_s, operations[0].send.silence_s)
-        needed_s = max(operation.deadline for operation in operations) - now
+        needed_s = max(deadlines) - now
         return SharedCall(operations, max(ATTEMPT_S_MIN, min(attempt_s, needed_s)), inf)
 
 
