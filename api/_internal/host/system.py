@@ -101,6 +101,16 @@ def allocate(descriptor: int, size: int) -> None:
     sync(descriptor)
 
 
+def lock_file_shared(descriptor: int) -> None:
+    """Like `lock_file`, but other shared locks are allowed. POSIX only."""
+    fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+
+
+def unlock_file(descriptor: int) -> None:
+    """Release a lock, including that of any copy of the descriptor. POSIX only."""
+    fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
 def lock_file(descriptor: int) -> None:
     """Lock a file until it is closed. Raises BlockingIOError if it is locked already."""
     if IS_POSIX:

@@ -4,15 +4,14 @@ The kernel releases a lock when its process ends, so a killed process needs no c
 See docs/internals/architecture.md, "Local directories".
 """
 
-import fcntl
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from ..host.durability import FILE_MODE
-from ..host.system import now_s
+from ..host.system import lock_file, lock_file_shared, now_s, unlock_file
 
 CLIENTS_FILE = "local.lock"
 """Every process with a client holds a shared lock. Release 0.5.0 holds an exclusive one."""
@@ -41,20 +40,20 @@ class LockFile:
         self._pid = os.getpid()
 
     def try_exclusive(self) -> bool:
-        return self._try(fcntl.LOCK_EX)
+        return self._try(lock_file)
 
     def try_shared(self) -> bool:
-        return self._try(fcntl.LOCK_SH)
+        return self._try(lock_file_shared)
 
-    def _try(self, mode: int) -> bool:
+    def _try(self, lock: Callable[[int], None]) -> bool:
         try:
-            fcntl.flock(self.descriptor, mode | fcntl.LOCK_NB)
+            lock(self.descriptor)
         except BlockingIOError:
             return False
         return True
 
     def unlock(self) -> None:
-        fcntl.flock(self.descriptor, fcntl.LOCK_UN)
+        unlock_file(self.descriptor)
 
     def is_at(self, path: Path) -> bool:
         """False once the file has been deleted, moved or replaced."""
