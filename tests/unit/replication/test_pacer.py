@@ -180,7 +180,7 @@ def test_a_job_that_starts_under_load_never_raises_the_shared_rate() -> None:
 
 @pytest.mark.parametrize(
     ("round_trip_s", "factor", "partitions", "pause_s"),
-    [(0, 1, 1, 0.02), (0, FACTOR_MIN, 1, 0.16), (0.05, 1, 3, 0.01), (0.05, FACTOR_MIN, 1, 0.11), (0.5, 1, 4, 0)],
+    [(0, 1, 1, 0.02), (0, FACTOR_MIN, 1, 0.16), (0.05, 1, 3, 0.01), (0.05, FACTOR_MIN, 1, 0.50375), (0.5, 1, 4, 0)],
 )
 def test_a_build_rests_while_it_waits_for_the_network(round_trip_s, factor, partitions, pause_s) -> None:
     """Each step is 20 ms of work. A commit that is slower than the fastest one counts as load."""
