@@ -1,4 +1,4 @@
-"""Slows index builds, snapshot transfers and backups down while they delay the commands of clients.
+"""Slows index builds, snapshot transfers, backups and scrubs down while they delay the commands of clients.
 
 Additive increase, multiplicative decrease, as in TCP's congestion control: the rate is halved if the p99 of commands is
 more than twice the baseline, and grows in steps otherwise. Pure. See docs/internals/network.md, "Background work".
@@ -38,9 +38,10 @@ class Job(Enum):
     SNAPSHOT = auto()
     INDEX_BUILD = auto()
     BACKUP = auto()
+    SCRUB = auto()
 
 
-INITIAL_FACTORS = {Job.SNAPSHOT: FACTOR_MIN, Job.INDEX_BUILD: 1 / 2, Job.BACKUP: 1.0}
+INITIAL_FACTORS = {Job.SNAPSHOT: FACTOR_MIN, Job.INDEX_BUILD: 1 / 2, Job.BACKUP: 1.0, Job.SCRUB: 1.0}
 """The highest rate at which a job starts under load, because one second at too high a rate determines the p99 of a
 whole minute. The more a job writes, the more work it leaves to the engine, and the later its effect shows."""
 

@@ -20,8 +20,10 @@ from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..own_records.saved_tallies import TALLY_PREFIX
 from ..replication.log_clocks import CLOCKS_KEY
+from ..replication.pacer import Job
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
+from ..snapshots.throttle import SnapshotThrottle
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import WriteBatch
@@ -56,6 +58,9 @@ RECORD_OVERHEAD_BYTES = KIB
 BYTES_PER_WORKED_S = 16 * MIB
 """In the background, a slice counts at least by its time. At the default rate a scrub so takes a sixteenth of the event
 loop. Otherwise it could take all of it where each lookup waits for the disk."""
+
+LOOP_SHARE = 1 / 3
+"""The most of the event loop's time that a requested scrub takes while clients write."""
 
 WORKED_S_MAX = 1.0
 """If a slice has taken longer, the machine was suspended."""
@@ -135,6 +140,9 @@ class Scrubber:
         self._engine = context.engine
         self._replica_set = replication.replica_set
         self._latency = replication.command_latency
+        self._pacer = replication.pacer
+        pace = partial(self._pacer.observe_work, Job.SCRUB)
+        self._loop_throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=0, pace=pace, loop_share=LOOP_SHARE)
         live_sweep = partial(
             LiveSweep, engine=context.engine, replica_set=replication.replica_set, write_loop=replication.write_loop
         )
@@ -272,7 +280,7 @@ class Scrubber:
                 resumed_at = self._clock.now()
                 async for step in steps:
                     # A slice of claims waits for other nodes, which takes no time of the loop.
-                    is_timed = scrub_pass is self._background and scrub_pass.position.stage != Stage.CLAIMS
+                    is_timed = scrub_pass.position.stage != Stage.CLAIMS
                     worked_s = self._clock.now() - resumed_at if is_timed else 0.0
                     if group is not None and step.rest is not None:
                         scrub_pass.position = scrub_pass.position._replace(rest=step.rest)
@@ -281,18 +289,21 @@ class Scrubber:
                     scrub_pass.seconds = self._clock.now() - started_at
                     self.bytes_read += step.bytes
                     yield
-                    await throttle.spend(step, self._haste_of(scrub_pass), worked_s)
+                    await self._pause(scrub_pass, throttle, step, worked_s)
                     resumed_at = self._clock.now()
             scrub_pass.groups_done += group is not None
         scrub_pass.seconds = self._clock.now() - started_at
         await self._end(scrub_pass)
         yield
 
-    def _haste_of(self, scrub_pass: ScrubPass) -> int:
-        if scrub_pass is not self._background:
-            return 1
-        days = max(0, int(scrub_pass.seconds / DAY_S))
-        return HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)]
+    async def _pause(self, scrub_pass: ScrubPass, throttle: ScrubThrottle, step: ScrubStep, worked_s: float) -> None:
+        if scrub_pass is self._background:
+            days = max(0, int(scrub_pass.seconds / DAY_S))
+            await throttle.spend(step, HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)], worked_s)
+            return
+        if worked_s and not self._pacer.is_idle(self._clock.now()):
+            await self._loop_throttle.spend(step.bytes, worked_s)
+        await throttle.spend(step, haste=1, worked_s=0.0)
 
     async def _checks_of(
         self, scrub_pass: ScrubPass, group: int | None, rows_max: int

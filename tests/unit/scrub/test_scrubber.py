@@ -396,19 +396,37 @@ async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: py
         running.cancel()
 
 
+def slow_reads(monkeypatch, seconds):
+    """Returns a list that receives the duration of each read."""
+    loop, reads_s = asyncio.get_running_loop(), []
+
+    def check_slowly(*arguments):
+        for step in group_checks.check_group(*arguments):
+            reads_s.append(seconds)
+            loop.spend(seconds)
+            yield step
+
+    monkeypatch.setattr("ringhold.node.scrub.scrubber.check_group", check_slowly)
+    return reads_s
+
+
+@pytest.mark.parametrize(("idle_s", "share"), [(0, 1 / 3), (2, 1)])
+@virtual_time
+async def test_a_requested_scrub_yields_only_while_clients_write(idle_s, share, monkeypatch) -> None:
+    engine, reads_s = MemoryEngine(), slow_reads(monkeypatch, 0.001)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 20)
+        replication.command_latency.observe(0.001, LoopClock().now())
+        await pass_time(idle_s)
+        scrub_pass = await scrubbed(engine, replication)
+        assert sum(reads_s) / scrub_pass.seconds == pytest.approx(share, rel=0.2)
+
+
 @virtual_time
 async def test_a_background_scrub_with_slow_reads_leaves_the_loop_to_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its rate of bytes alone would let it read without a pause."""
     monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
-    loop, engine, reads_s = asyncio.get_running_loop(), MemoryEngine(), []
-
-    def check_slowly(*arguments):
-        for step in group_checks.check_group(*arguments):
-            reads_s.append(0.05)
-            loop.spend(0.05)
-            yield step
-
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.check_group", check_slowly)
+    loop, engine, reads_s = asyncio.get_running_loop(), MemoryEngine(), slow_reads(monkeypatch, 0.05)
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 50)
         scrubs, began = scrubber(engine, replication, bytes_per_s=2**20), loop.time()
