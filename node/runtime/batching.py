@@ -14,15 +14,21 @@ IDLE_ITERATIONS = 8
 ITERATIONS_MAX = 32
 """The longest wait, in iterations of the event loop."""
 
+WAIT_S_MAX = 0.025
+"""The wait also ends with the iteration that reaches this time. On a node that lacks CPU, each iteration is long and
+brings new operations, so every step of a write would wait for a second. Lowering it makes batches smaller."""
+
 
 async def coalesce(count: Callable[[], int], idle_iterations: int = IDLE_ITERATIONS) -> None:
     """Return when `count`, the number of operations for the next batch, has stopped increasing."""
+    time = asyncio.get_running_loop().time
+    ends_at = time() + WAIT_S_MAX
     before = count()
     quiet = 0
     for _ in range(ITERATIONS_MAX):
         await asyncio.sleep(0)
         now = count()
         quiet = quiet + 1 if now <= before else 0
-        if quiet == idle_iterations:
+        if quiet == idle_iterations or time() >= ends_at:
             return
         before = now
