@@ -14,7 +14,7 @@ from google.protobuf.empty_pb2 import Empty
 
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from .._core.calls import Event, ResponseReceived, SendRequest
-from .._core.liveness import PING_SHARE, is_silent, leaderless_partitions, reached_leaders
+from .._core.liveness import PING_SHARE, is_silent, lacks_leader, leaderless_partitions, reached_leaders
 from .._core.routing import LOGGER, Metadata, Routing
 
 TICK_S = 0.05
@@ -139,7 +139,7 @@ class AsyncWatchdog:
         same_side = {address for address, known in self._routing.nodes.items() if known.node_id in reached}
         witness = self._routing.choose_endpoint(None, {send.address, *same_side}, self._now())
         other = None if witness == send.address else await topology_of(host, witness, send.metadata)
-        if other is not None and not leaderless.isdisjoint(reached_leaders(other)):
+        if other is not None and lacks_leader(own, other):
             LOGGER.debug("%s lacks a leader that %s reaches", send.address, witness)
             node.cut_off_at = self._now()
         node.next_leader_check_at = self._now() + LEADER_RECHECK_S

@@ -27,3 +27,13 @@ def reached_leaders(topology: TopologyResponse) -> dict[int, str]:
         for number, partition in enumerate(topology.partitions)
         if partition.log_time_ms and partition.leader < len(topology.nodes)
     }
+
+
+def lacks_leader(own: TopologyResponse, other: TopologyResponse) -> bool:
+    """Whether the node that reported `own` is cut off from a leader that the other node reaches.
+
+    If it reaches that leader for another partition, it has only been asked in the middle of a leadership transfer.
+    """
+    leaders = reached_leaders(other)
+    missing = {leaders[partition] for partition in leaderless_partitions(own) & leaders.keys()}
+    return not missing.issubset(reached_leaders(own).values())
