@@ -61,6 +61,7 @@ class Latencies:
 
     seconds: list[float] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    failure_seconds: list[float] = field(default_factory=list)
 
     @property
     def percentiles(self) -> Percentiles:
@@ -139,6 +140,7 @@ class SteadyLoad:
             await self.call(self.rng.randrange(self.records))
         except (RingholdError, CallFailed) as error:
             latencies.failures.append(f"{type(error).__name__}: {error}")
+            latencies.failure_seconds.append(self.clock() - due)
         latencies.seconds.append(self.clock() - due)
 
     async def call(self, number: int) -> None:

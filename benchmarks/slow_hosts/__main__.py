@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
+from statistics import median
 
 from ringhold import AsyncClient
 
@@ -94,6 +95,8 @@ async def run(options: argparse.Namespace, dataset: Dataset, cluster: SlowCluste
                 await run_step(step, cluster, changes)
             progress(f"{step}: {time.monotonic() - began:.0f} s; {summary(latencies)}")
             if step == "overload":
+                if latencies.failures:
+                    progress(f"  the median call that failed took {median(latencies.failure_seconds):.2f} s")
                 continue
             failed += len(latencies.failures)
             for message, count in frequent_failures(latencies.failures).items():
