@@ -18,7 +18,19 @@ from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, filters, lookups, maintenance, scaling, shortcuts, transactions, unique, ycsb
+from .versus import (
+    comparison,
+    declared,
+    documents,
+    filters,
+    lookups,
+    maintenance,
+    scaling,
+    shortcuts,
+    transactions,
+    unique,
+    ycsb,
+)
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -30,6 +42,7 @@ TABLES: Mapping[str, RunTable] = {
     "bulk": bulk.run_table,
     "comparison": comparison.run_table,
     "lookups": lookups.run_table,
+    "documents": documents.run_table,
     "ycsb": ycsb.run_table,
     "maintenance": maintenance.run_table,
     "filters": filters.run_table,
@@ -49,7 +62,7 @@ def add_shared_options(parser: argparse.ArgumentParser) -> None:
     add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
     add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
     add("--records", type=record_count, help="records in the stores of the tables that load some")
-    add("--keep", type=Path, metavar="FOLDER", help="keep the loaded stores of comparison there, or use those in it")
+    add("--keep", type=Path, metavar="FOLDER", help="keep or reuse the stores of comparison, lookups and documents")
     add("--rounds", type=positive(int), help="number of rounds")
     add("--seconds", type=positive(float), help="duration of each run")
 

@@ -56,9 +56,9 @@ class Server:
     process: subprocess.Popen[bytes]
 
     def cpu_s(self) -> float:
-        """User and system CPU time since the start."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
+        """User and system CPU time since the start. Unlike /proc, the process's CPU clock has no steps of 10 ms."""
+        clock = (~self.process.pid << 3) | 2  # as clock_getcpuclockid(3) computes it on Linux
+        return time.clock_gettime(clock)
 
     def resident_bytes(self) -> int:
         """Resident memory, including shared pages."""

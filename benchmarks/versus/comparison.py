@@ -4,7 +4,7 @@ Each round of the load adds a part of the records. Then all stores are reopened,
 """
 
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from importlib.util import find_spec
@@ -76,8 +76,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
         contestants = []
         for name, start in starters(plan, progress).items():
             own = (plan.keep or folder).resolve() / f"{name.replace(', ', '-')}-{stored}"
-            if (own / "ports.json").exists() and not (own / "loaded").exists():
-                shutil.rmtree(own)  # an earlier run ended during the load
+            discard_partial_load(own)
             progress(f"starting {name}")
             contestants.append(start(name, own, stack))
             with contestants[-1].turn():
@@ -96,16 +95,18 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
     report.figures += figures_of(report.rows)
 
 
-def starters(plan: Plan, progress: Progress) -> dict[str, Callable[..., Contestant]]:
+def starters(
+    plan: Plan, progress: Progress, environment: Mapping[str, str] | None = None
+) -> dict[str, Callable[..., Contestant]]:
     """The systems of the plan by their names. Raises BenchmarkFailed if one that it names is not installed."""
     others = () if plan.ringhold_only else OTHERS
     chosen = plan.systems or (*plan.engines, "tls", *others)
     engines = [each for each in ("rocksdb", "sqlite") if each in chosen]
     found = {}
     for engine in engines:
-        found[name_of(engine)] = partial(start_ringhold, engine=engine)
+        found[name_of(engine)] = partial(start_ringhold, engine=engine, environment=environment)
         if plan.baseline:
-            found[name_of(engine) + BASELINE_SUFFIX] = partial(start_ringhold, engine=engine, source=plan.baseline)
+            found[name_of(engine) + BASELINE_SUFFIX] = partial(found[name_of(engine)], source=plan.baseline)
     if "tls" in chosen and (plan.systems or "rocksdb" in engines):
         found[SECURED] = partial(start_secured, engine="rocksdb")
     for option, name, start, is_installed in (
@@ -134,6 +135,34 @@ def start_new_stores(plan: Plan, folder: Path, stack: ExitStack, progress: Progr
             with contestants[-1].turn():
                 pass
     return contestants
+
+
+def start_loaded_stores(
+    systems: Mapping[str, Callable[..., Contestant]],
+    folder: Path,
+    fill: Callable[[Contestant], None],
+    stack: ExitStack,
+    progress: Progress,
+) -> list[Contestant]:
+    """The systems, suspended. Each is filled and reopened, unless an earlier run has left its store in the folder."""
+    contestants = []
+    for name, start in systems.items():
+        own = folder.resolve() / name.replace(", ", "-")
+        discard_partial_load(own)
+        progress(f"starting {name}")
+        contestants.append(each := start(name, own, stack))
+        with each.turn():
+            if not (own / "loaded").exists():
+                progress(f"loading {name}")
+                fill(each)
+                each.reopen()
+                (own / "loaded").touch()
+    return contestants
+
+
+def discard_partial_load(store: Path) -> None:
+    if (store / "ports.json").exists() and not (store / "loaded").exists():
+        shutil.rmtree(store)
 
 
 def load(contestants: Sequence[Contestant], stored: int, rounds: int, progress: Progress) -> Row:

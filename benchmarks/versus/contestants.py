@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
@@ -22,12 +22,14 @@ from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
 from ..errors import BenchmarkFailed
 from ..etcd import EtcdServers
-from ..figures import Percentiles, Run
+from ..figures import Percentiles, Row, Run
 from ..mongodb import MongoDbServers
+from ..plan import Progress
 from ..postgresql import PostgreSqlServers
-from ..rounds import Case
+from ..rounds import Case, Comparison, Pace, in_turns, run_case
 from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
 from ..sharded_mongodb import PROCESSES, ShardedMongoDbServers
+from ..systems import BASELINE_SUFFIX
 from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from .drivers import DRIVERS, Access
 from .order_drivers import ORDER_DRIVERS
@@ -48,6 +50,7 @@ class Contestant:
         path = {"PYTHONPATH": str(create_package_folder(source, servers.folder))} if source else {}
         self._environment = os.environ | path
         self._stack = stack
+        self._has_turn = False
         stack.callback(self._signal, signal.SIGKILL)  # what they have acknowledged is durable
 
     @cached_property
@@ -77,11 +80,16 @@ class Contestant:
     @contextmanager
     def turn(self) -> Iterator[None]:
         """The servers run within the block, which begins when they have their leaders. Raises BenchmarkFailed."""
+        if self._has_turn:
+            yield
+            return
         self._signal(signal.SIGCONT)
+        self._has_turn = True
         try:
             self._wait_for_leaders()
             yield
         finally:
+            self._has_turn = False
             self.suspend()
 
     def reopen(self) -> None:
@@ -165,6 +173,30 @@ class CaseInTurn:
     def run(self, number: int, seconds: float) -> Run:
         with self.contestant.turn():
             return self.case.run(number, seconds)
+
+
+def measure_in_turns(
+    contestants: Sequence[Contestant], rows: Sequence[Comparison], pace: Pace, progress: Progress
+) -> list[Row]:
+    """Run all rows of a system in one turn per round, because resuming its servers can take longer than a run.
+
+    A baseline shares the turn of the current version, and the two alternate row by row. Raises InvalidRun.
+    """
+    versions: dict[str, list[Contestant]] = {}
+    for each in contestants:
+        versions.setdefault(each.name.removesuffix(BASELINE_SUFFIX), []).append(each)
+    runs: dict[str, dict[str, list[Run]]] = {row.name: {case.system: [] for case in row.cases} for row in rows}
+    for number, system in in_turns(list(versions), pace.rounds):
+        progress(f"round {number + 1} of {pace.rounds}: {system}")
+        with ExitStack() as stack:
+            for each in versions[system]:
+                stack.enter_context(each.turn())
+                each.wait_until_idle()
+            for row in rows:
+                cases = [case for case in row.cases if case.system.removesuffix(BASELINE_SUFFIX) == system]
+                for case in cases if number % 2 == 0 else reversed(cases):
+                    runs[row.name][case.system].append(run_case(case, number, pace.run_s, progress))
+    return [Row(row.name, row.title, runs[row.name]) for row in rows]
 
 
 def ports_of(folder: Path, count: int = 2 * NODES) -> list[int]:

@@ -50,7 +50,8 @@ class PostgreSql:
         from psycopg import connect
 
         connection = connect(**connection_options(access.addresses[0], access.token))
-        self._execute, self.close = connection.cursor().execute, connection.close
+        self._cursor = connection.cursor()
+        self._execute, self.close = self._cursor.execute, connection.close
 
     def create_indexes(self) -> None:
         self._execute(TABLES)

@@ -9,6 +9,7 @@ import gc
 import json
 import sys
 import time
+from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
@@ -23,7 +24,8 @@ from ringhold.ring.hashing import partition_of
 
 from ..errors import BenchmarkFailed
 from ..figures import percentiles
-from . import records, sales
+from . import document_calls, records, sales
+from .document_drivers import DOCUMENT_DRIVERS
 from .drivers import DRIVERS, Access
 
 WARM_UP_S = 0.25
@@ -51,6 +53,15 @@ class Task:
     """Whether each caller has a client to itself."""
     warms_up: bool = True
     """A single caller whose call takes seconds need not."""
+    interface: str | None = None
+    """Selects one of DOCUMENT_DRIVERS."""
+
+    @property
+    def warm_up_s(self) -> float:
+        return min(WARM_UP_S, self.seconds / 3)
+
+    def drivers(self, kind: str) -> tuple[type, type]:
+        return DOCUMENT_DRIVERS[self.interface][kind] if self.interface else DRIVERS[kind]
 
 
 def gets(task: Task, rng: Random) -> Calls:
@@ -62,7 +73,9 @@ def gets(task: Task, rng: Random) -> Calls:
 def sets(task: Task, rng: Random) -> Calls:
     """Each value is new, because MongoDB skips a write that changes nothing. The loaded records stay as they are."""
     while True:
-        yield (records.unindexed_key_of(int(rng.random() * task.stored)), rng.randbytes(records.VALUE_BYTES)), None
+        text = b'{"note":"' + b64encode(rng.randbytes(records.VALUE_BYTES))
+        value = text[: records.VALUE_BYTES - 2] + b'"}'
+        yield (records.unindexed_key_of(int(rng.random() * task.stored)), value), None
 
 
 @cache
@@ -189,6 +202,22 @@ WORKLOADS = {
     "set_common": ("set", sign_ups(b"common/")),
     "batch_unique": ("batch", partial(sign_up_batches, b"unique/")),
     "batch_common": ("batch", partial(sign_up_batches, b"common/")),
+    "create_tables": ("create_table", document_calls.new_tables),
+    "load_bookings": ("insert_many", document_calls.booking_loads),
+    "select_unique": ("select_first", partial(document_calls.lookups, "serial")),
+    "select_string": ("select", partial(document_calls.lookups, "show")),
+    "select_integer": ("select", partial(document_calls.lookups, "hall")),
+    "select_uuid": ("select", partial(document_calls.lookups, "party")),
+    "select_page": ("select", document_calls.pages),
+    "select_filtered": ("select", document_calls.filtered_pages),
+    "search": ("select", document_calls.searches),
+    "covered_count": ("count_selected", document_calls.covered_counts),
+    "unindexed_count": ("count_selected", document_calls.unindexed_counts),
+    "iterate": ("iterate", document_calls.iterations),
+    "read": ("read", document_calls.gets),
+    "read_many": ("read_many", document_calls.multiple_gets),
+    "insert": ("insert", document_calls.sets),
+    "insert_many": ("insert_many", document_calls.loads),
 }
 """The operation of a driver, and its calls."""
 
@@ -257,14 +286,15 @@ def start_measurement() -> Callable[[list[float]], None]:
 def run_blocking(kind: str, access: Access, task: Task) -> None:
     name, calls_of = WORKLOADS[task.workload]
     calls = calls_of(task, Random())
-    with closing(DRIVERS[kind][0](access)) as driver:
+    with closing(task.drivers(kind)[0](access)) as driver:
         operation = getattr(driver, name)
-        first, _ = next(calls)  # computes the answers
-        if task.warms_up:
-            operation(first)  # connects
-            call_in_turn(operation, calls, WARM_UP_S)
+        if task.seconds:
+            first, _ = next(calls)  # computes the answers
+            if task.warms_up:
+                operation(first)  # connects
+                call_in_turn(operation, calls, task.warm_up_s)
         report = start_measurement()
-        report(call_in_turn(operation, calls, task.seconds))
+        report(call_in_turn(operation, calls, task.seconds or float("inf")))
 
 
 async def run_async(kind: str, access: Access, task: Task) -> None:
@@ -273,14 +303,14 @@ async def run_async(kind: str, access: Access, task: Task) -> None:
     async with AsyncExitStack() as stack:
         operations = []
         for _ in range(task.callers if task.has_own_clients else 1):
-            driver = DRIVERS[kind][1]()
+            driver = task.drivers(kind)[1]()
             await driver.open(access)
             stack.push_async_callback(driver.close)
             operations.append(getattr(driver, name))
         operation = partial(call_idle_one, operations) if task.has_own_clients else operations[0]
         if task.seconds:
             await call_at_once(operation, calls, 0.0, task.callers)  # connects
-            await call_at_once(operation, calls, WARM_UP_S, task.callers)
+            await call_at_once(operation, calls, task.warm_up_s, task.callers)
         report = start_measurement()
         report(await call_at_once(operation, calls, task.seconds or float("inf"), task.callers))
 
