@@ -27,12 +27,14 @@ from .bodies import DOCUMENT, DOCUMENT_FILTER, DOCUMENT_PREFIX, key_of
 from .overload_callers import (
     BATCH_SETS,
     CALLERS,
+    INDEXED_FIELD,
     KEYS,
     MANY_CLIENTS,
     NOT_OFFERED,
     OK,
     OVERLOADED,
     WORKLOADS,
+    WRITTEN_PREFIX,
     Send,
     batch_of,
 )
@@ -298,6 +300,7 @@ def run(options: argparse.Namespace) -> Runs:
         os.sched_setaffinity(0, [max(cores)])
         cluster.wait_until_ready()
         with Client(cluster.addresses, timeout=60) as client:
+            client.create_index("tags", prefix=WRITTEN_PREFIX, fields=[INDEXED_FIELD])
             for number in range(KEYS // BATCH_SETS):
                 raise_errors(client.batch(batch_of(number)))
             client.create_index("documents", prefix=DOCUMENT_PREFIX, fields=list(DOCUMENT_FILTER))

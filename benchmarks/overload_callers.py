@@ -1,6 +1,7 @@
 """The requests of benchmarks/overload.py, and the callers that send them: plain gRPC and both clients."""
 
 import asyncio
+import json
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -27,7 +28,9 @@ TIMEOUT_S = 10.0
 KEYS = 1_000
 VARIANTS = 3
 """Has no common divisor with KEYS, so that each write of a key replaces all of its index entries."""
-VALUE = b"v" * 2_000
+VALUE_BYTES = 2_000
+WRITTEN_PREFIX = b"key:"
+INDEXED_FIELD = "tags"
 INDEX_ENTRIES = 32
 BATCH_SETS = 10
 PAGE_ITEMS = 200
@@ -43,12 +46,15 @@ Send: TypeAlias = Callable[[str, int], Awaitable[str]]
 
 
 @cache
-def indexes_of(variant: int) -> dict[str, bytes]:
-    return {f"i{entry}": b"%d" % variant for entry in range(INDEX_ENTRIES)}
+def value_of(variant: int) -> bytes:
+    """A JSON record with an array, each of whose elements gets an index entry."""
+    document = {INDEXED_FIELD: [f"{entry}-{variant}" for entry in range(INDEX_ENTRIES)], "note": ""}
+    document["note"] = "v" * (VALUE_BYTES - len(json.dumps(document)))
+    return json.dumps(document).encode()
 
 
 def set_of(number: int) -> Set:
-    return Set(b"key:%d" % (number % KEYS), VALUE, indexes_of(number % VARIANTS))
+    return Set(b"%s%d" % (WRITTEN_PREFIX, number % KEYS), value_of(number % VARIANTS))
 
 
 def batch_of(number: int) -> list[Set]:
@@ -56,8 +62,7 @@ def batch_of(number: int) -> list[Set]:
 
 
 def set_request(operation: Set) -> kv_pb2.SetRequest:
-    entries = [kv_pb2.IndexEntry(name=name, value=value) for name, value in operation.indexes.items()]
-    return kv_pb2.SetRequest(key=operation.key, value=operation.value, indexes=entries)
+    return kv_pb2.SetRequest(key=operation.key, value=operation.value)
 
 
 @cache
@@ -117,7 +122,7 @@ async def async_clients(count: int, addresses: Sequence[str], token: str) -> Asy
                     return first_reason(await client.batch(batch_of(number)))
                 if workload == "writes":
                     operation = set_of(number)
-                    await client.set(operation.key, operation.value, operation.indexes)
+                    await client.set(operation.key, operation.value)
                 else:
                     await anext(client.query(DOCUMENT_FILTER, prefix=DOCUMENT_PREFIX, limit=PAGE_ITEMS))
             except RingholdError as error:
@@ -165,7 +170,7 @@ async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator
                     return first_reason(client.batch(batch_of(number)))
                 if workload == "writes":
                     operation = set_of(number)
-                    client.set(operation.key, operation.value, operation.indexes)
+                    client.set(operation.key, operation.value)
                 else:
                     next(client.query(DOCUMENT_FILTER, prefix=DOCUMENT_PREFIX, limit=PAGE_ITEMS))
             except RingholdError as error:

@@ -16,7 +16,7 @@ from ..errors import BenchmarkFailed
 from ..figures import Figure, Row, Run, rate
 from ..plan import Plan, Progress
 from ..report import Report
-from ..rounds import Comparison, measure_rounds
+from ..rounds import Comparison
 from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, SHARDED, name_of
 from ..unary import best_of_etcd
 from ..workloads import Gateway, Workloads
@@ -24,6 +24,7 @@ from .contestants import (
     CaseInTurn,
     ClientCase,
     Contestant,
+    measure_in_turns,
     start_etcd,
     start_mongodb,
     start_postgresql,
@@ -91,7 +92,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             with each.turn():
                 each.reopen()
         rows = [*client_rows(contestants, plan, stored), *h2load_rows(contestants, plan, stack)]
-        report.rows += measure_rounds([row for row in rows if row.cases], plan.pace, progress)
+        report.rows += measure_in_turns(contestants, [row for row in rows if row.cases], plan.pace, progress)
     report.figures += figures_of(report.rows)
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 from ..figures import Figure, Row, rate, ratio_within_rounds
 from ..plan import Plan, Progress
 from ..report import Report
-from ..rounds import Comparison, measure_rounds
+from ..rounds import Comparison
 from ..systems import ETCD, MONGODB, SHARDED
-from .comparison import figures_against, start_new_stores
-from .contestants import ClientCase, Contestant
+from .comparison import SECURED, figures_against, start_loaded_stores, starters
+from .contestants import ClientCase, Contestant, measure_in_turns
 from .filters import load_sales
 from .program import LOADERS, Task
 from .records import FEW_MATCHES, PAGE
@@ -48,19 +48,14 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
     """Raises BenchmarkFailed, InvalidRun."""
     plan.check_rows((*ROWS, *PAGE_ROWS))
     stored = plan.stored or TICKETS
+    systems = starters(plan, progress)
+    if not plan.systems:
+        systems.pop(SECURED, None)
+    stores = (plan.keep or folder) / f"lookups-{stored}"
     with ExitStack() as stack:
-        contestants = start_new_stores(plan, folder, stack, progress)
-        for each in contestants:
-            progress(f"loading {each.name}")
-            with each.turn():
-                load_tickets(each, stored)
-                if each.name != ETCD and any(map(plan.includes, PAGE_ROWS)):
-                    sales = SALES_PER_TICKET * stored
-                    load_sales(each, sales)
-                    each.run(Task("load_resales", LOADERS, sales, end=sales))
-                each.reopen()
+        contestants = start_loaded_stores(systems, stores, lambda each: load(each, stored), stack, progress)
         rows = [row for row in comparisons(contestants, stored) if row.cases and plan.includes(row.name)]
-        report.rows += measure_rounds(rows, plan.pace, progress)
+        report.rows += measure_in_turns(contestants, rows, plan.pace, progress)
     report.figures += figures_of(report.rows)
 
 
@@ -83,6 +78,15 @@ def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
             ratio = ratio_within_rounds(runs["equality_16"][system], by_find, rate)
             title = f"Equality by `query`, {system}"
             yield Figure(f"query_{system}", title, ratio, BY_QUERY, BY_QUERY_MIN, is_at_least=True)
+
+
+def load(contestant: Contestant, stored: int) -> None:
+    """Needs a turn."""
+    load_tickets(contestant, stored)
+    if contestant.name != ETCD:
+        sales = SALES_PER_TICKET * stored
+        load_sales(contestant, sales)
+        contestant.run(Task("load_resales", LOADERS, sales, end=sales))
 
 
 def load_tickets(contestant: Contestant, stored: int) -> None:

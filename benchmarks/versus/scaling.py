@@ -14,11 +14,11 @@ from ringhold.node.config import PARTITIONS_DEFAULT
 from ..figures import Figure, Row, capacity
 from ..plan import Plan, Progress
 from ..report import Report
-from ..rounds import Comparison, measure_rounds
+from ..rounds import Comparison
 from ..servers import Cluster
 from . import lookups, transactions
 from .comparison import load
-from .contestants import ClientCase, Contestant
+from .contestants import ClientCase, Contestant, measure_in_turns
 from .program import Task
 
 ENGINE = "rocksdb"
@@ -69,7 +69,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             for name, title in TITLES.items()
             if plan.includes(name)
         ]
-        report.rows += measure_rounds(rows, plan.pace, progress)
+        report.rows += measure_in_turns(contestants, rows, plan.pace, progress)
     report.figures += figures_of(report.rows)
 
 

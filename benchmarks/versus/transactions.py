@@ -12,10 +12,10 @@ from ..errors import BenchmarkFailed
 from ..figures import Figure, Measure, Row, Run, p50, rate, ratio_within_rounds
 from ..plan import Plan, Progress
 from ..report import Report
-from ..rounds import Comparison, measure_rounds
+from ..rounds import Comparison
 from ..systems import ETCD, name_of
 from .comparison import figures_against, start_new_stores, total_cpu
-from .contestants import ClientCase, Contestant
+from .contestants import ClientCase, Contestant, measure_in_turns
 from .program import Task
 from .records import OPENING_BALANCE, account_of
 
@@ -86,7 +86,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             with each.turn():
                 open_accounts(each)
         if rows := [row for row in transfer_rows(contestants, plan) if row.cases]:
-            report.rows += measure_rounds(rows, plan.pace, progress)
+            report.rows += measure_in_turns(contestants, rows, plan.pace, progress)
     report.figures += figures_of(report.rows)
     report.facts |= facts_of(report.rows)
 
