@@ -569,11 +569,11 @@ integrations-test: .venv/integrations/ready integrations-tools ## The integratio
 .PHONY: test-tools
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).
 	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount nginx:nginx-light npm:npm \
-		openssl:openssl unshare:util-linux valgrind:valgrind)
+		openssl:openssl unshare:util-linux)
 
 .PHONY: system-tools
-system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load, valgrind; etcd to compare with.
-	$(call install_missing,h2load:nghttp2-client etcd:etcd-server valgrind:valgrind)
+system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load; etcd to compare with.
+	$(call install_missing,h2load:nghttp2-client etcd:etcd-server)
 
 .PHONY: power-tools
 power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C compiler. Without, they are skipped.

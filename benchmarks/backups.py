@@ -1,4 +1,4 @@
-"""What `ringhold backup` costs: the stages `backup` and `backup-memory` of `python -m benchmarks.manual`."""
+"""What `ringhold backup` costs: the stage `backup` of `python -m benchmarks.manual`."""
 
 import asyncio
 import random
@@ -9,26 +9,10 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from itertools import count
 from pathlib import Path
 
 from ringhold import AsyncClient, Client, Delete, Set
-from ringhold.api.backup import BackupDestination, BackupManifest
-from ringhold.api.backup.contents import (
-    INVENTORY,
-    MANIFEST,
-    RECORD_ENCODER,
-    ArchivedAccess,
-    ArchivedRecord,
-    BackupInventory,
-    BackupSegment,
-    chunk_name,
-    encode_chunk,
-)
-from ringhold.api.backup.creating import next_id, now_ms
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.config import PARTITIONS_DEFAULT
-from ringhold.ring.hashing import partition_of
 
 from .__main__ import RESULTS
 from .bodies import VALUE, key_of
@@ -39,14 +23,12 @@ from .steady_load import Latencies, SteadyLoad
 
 ENGINE = "rocksdb"
 RECORDS = 1_000_000
-LARGE_RECORDS = 10_000_000
 LOAD_KEYS = 100
 LOAD_PER_S = 300
 WARM_UP_S = 3.0
 REST_S = 10.0
 SAMPLE_INTERVAL_S = 0.1
 BATCH = 1_000
-CHUNK_RECORDS = 25_000
 
 
 @dataclass(slots=True)
@@ -172,38 +154,3 @@ def cost_rows(records: int) -> list[list[str]]:
 
 def mib(sizes: Iterable[int]) -> str:
     return " / ".join(str(size // MIB) for size in sizes)
-
-
-def write_small_records(place: Path, records: int) -> None:
-    """Write a backup without a cluster, which is faster than loading one. A hash tag gives each key its segment."""
-    files, each, segments, size = BackupDestination(place).backup(next_id([])), records // PARTITIONS_DEFAULT, [], 0
-    for segment in range(PARTITIONS_DEFAULT):
-        tag = next(tag for tag in (b"{%d}" % n for n in count()) if partition_of(tag, PARTITIONS_DEFAULT) == segment)
-        held = each + (segment < records % PARTITIONS_DEFAULT)
-        firsts = range(0, held, CHUNK_RECORDS)
-        for number, first in enumerate(firsts):
-            numbers = range(first + 1, min(held, first + CHUNK_RECORDS) + 1)
-            chunk = [RECORD_ENCODER.encode(ArchivedRecord(b"%s%010d" % (tag, n), b"%d" % n, n, n)) for n in numbers]
-            size += files.write(chunk_name(segment, number), encode_chunk(chunk))
-        segments.append(BackupSegment(chunks=len(firsts), records=held, revision=held))
-    manifest = BackupManifest(files.id, None, now_ms(), False, records, size)
-    files.write_document(INVENTORY, BackupInventory(manifest, (), ArchivedAccess(), tuple(segments)))
-    files.write_document(MANIFEST, manifest)
-
-
-def memory_rows(records: int) -> list[list[str]]:
-    """Raises BenchmarkFailed."""
-    with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as name, ExitStack() as stack:
-        place = Path(name, "backups")
-        write_small_records(place, records)
-        cluster = running_cluster(stack, Path(name, "node"), ENGINE, nodes=1)
-        runs = {"restore": run_sampled(cluster, "backup", "restore", str(place))}
-        runs["backup"] = run_sampled(cluster, "backup", "create", str(place), "--new-cluster")
-        runs["increment"] = run_sampled(cluster, "backup", "create", str(place), "--incremental")
-        if (found := BackupDestination(place).finished().manifest().records) != records:
-            raise BenchmarkFailed(f"the backup has {found} records instead of {records}")
-
-    def early_and_all(samples: list[int]) -> str:
-        return mib([max(samples[: len(samples) // 4 + 1]), max(samples)])
-
-    return [[title, early_and_all(run.command_bytes), early_and_all(run.node_bytes)] for title, run in runs.items()]

@@ -26,7 +26,7 @@ from .etcd import EtcdServers, field
 from .figures import Figure, Row, Run, percentiles, rate
 from .plan import Plan, Progress
 from .report import Report
-from .servers import NODES, Cluster, Servers
+from .servers import Cluster, Servers
 from .systems import ETCD, check_installed, name_of, running_etcd
 
 IMPORTED_PER_S_MIN = 25_000
@@ -66,11 +66,9 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             report.figures.append(Figure(name, title, found, "records/s", target, is_at_least=True))
 
 
-def running_cluster(
-    stack: ExitStack, folder: Path, engine: str, nodes: int = NODES, flags: Iterable[str] = ()
-) -> Cluster:
+def running_cluster(stack: ExitStack, folder: Path, engine: str, flags: Iterable[str] = ()) -> Cluster:
     """A cluster with the default settings, except for `flags`."""
-    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes, options=list(flags)))
+    cluster = stack.enter_context(Cluster(folder, engine, options=list(flags)))
     cluster.wait_until_ready()
     return cluster
 

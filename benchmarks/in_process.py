@@ -51,7 +51,6 @@ from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.node.server.metrics.observer import RequestObserver
 from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sequenced import SequencedEngine
@@ -230,8 +229,6 @@ class NodeServer:
         clock: LoopClock,
         rules: AccessRules = NO_ACCESS_RULES,
         credentials: Metadata = (),
-        *,
-        dispatcher_type: type[Dispatcher] = Dispatcher,
     ) -> None:
         limits = node.settings.limits
         access = AccessControl(
@@ -243,7 +240,7 @@ class NodeServer:
         )
         backends: Any = SimpleNamespace(gateway=node.gateway, secrets=ClusterSecrets([b"secret"]))
         methods = [method for name, method in METHODS.items() if name.startswith((KV, f"{QUERIES}/Query"))]
-        dispatcher = dispatcher_type(
+        dispatcher = Dispatcher(
             handlers={method: method.handler(backends) for method in methods},
             check_ready=node.check_ready,
             cluster_id=lambda: node.topology_store.cluster_id,
@@ -291,10 +288,9 @@ class ClusterSize:
 
 @dataclass(frozen=True)
 class InProcessCluster:
-    """The nodes, their engines and servers by node id, and the network."""
+    """The nodes and their servers by node id, and the network."""
 
     nodes: Mapping[str, RunningNode]
-    engines: Mapping[str, Engine]
     servers: Mapping[str, NodeServer]
     network: MemoryNetwork
     failures: list[BaseException]
@@ -306,11 +302,6 @@ class InProcessCluster:
     @property
     def topology(self) -> Topology:
         return self.nodes[self.node_ids[0]].topology_store.topology
-
-    @property
-    def batches_written(self) -> int:
-        """Batches that all engines have written."""
-        return sum(engine.stats().batches_written for engine in self.engines.values())
 
     def is_settled(self) -> bool:
         """Whether all nodes are ready and every partition is led by its preferred leader."""
@@ -460,7 +451,7 @@ async def in_process_cluster(kind: str, folder: Path, size: ClusterSize) -> Asyn
         for node_id in size.node_ids
     }
     servers = {node_id: NodeServer(node, LoopClock()) for node_id, node in nodes.items()}
-    cluster = InProcessCluster(nodes, engines, servers, network, failures)
+    cluster = InProcessCluster(nodes, servers, network, failures)
     try:
         for node in nodes.values():
             await node.start()

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 SYNCS = 100
-TOOLS = ("h2load", "etcd", "mongod", "mongos", "postgres", "valgrind")
+TOOLS = ("h2load", "etcd", "mongod", "mongos", "postgres")
 PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo", "psycopg")
 
 

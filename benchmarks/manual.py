@@ -9,27 +9,24 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain, product
+from itertools import chain
 from pathlib import Path
 
 from ringhold.api.limits import MIB
-from ringhold.node.config import PARTITIONS_DEFAULT
 
-from . import backups, continuous_backups, instructions, memory, overload
+from . import backups, continuous_backups, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
-from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
 from .figures import Row, capacity, p50, p99, rate
-from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
 from .plan import Plan
 from .report import Cell, Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
 from .versus import maintenance, unique, ycsb
-from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
+from .versus.comparison import SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
-from .versus.lookups import BY_QUERY
+from .versus.lookups import TICKETS
 from .versus.open_loop import PROCESSES
 from .versus.scaling import CLUSTERS, COMPARED, IDLE
 
@@ -40,8 +37,6 @@ PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
 ENGINES = PLAN.engines
 UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128", "set_other_128"))
 OURS = name_of("rocksdb")
-LARGE_RECORDS = 1_000_000
-COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
 BUDGET_MIB = 512
 SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
@@ -57,8 +52,6 @@ PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL:
 FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
 YCSB_RUN_S_MIN = 3.0
 """Shorter runs have too few updates for a p99."""
-SCALING_RUN_S = 2.0
-"""The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -112,7 +105,7 @@ def latency_cell(row: Row, system: str) -> str:
 
 
 def cpu_cell(row: Row, system: str) -> str:
-    """The system counts CPU time in steps of 10 ms, so fractions of a microsecond per record are noise."""
+    """Idle work is included, so fractions of a microsecond per record are noise."""
     cpu_us = row.median(system, maintenance.cpu_us)
     return rounded(cpu_us) if cpu_us >= 1 else "< 1"
 
@@ -134,37 +127,11 @@ def maintenance_section(rows: Sequence[Row], stored: int) -> str:
     ) + by_system("Server CPU per record, µs", rows, cpu_cell, CURRENT_SYSTEMS)
 
 
-def ratios_table(rows: Sequence[Row], engines: Sequence[str] = ("sqlite", "rocksdb")) -> str:
-    """Ringhold's rate divided by each other system's, with all engines in one cell. Empty if there is no ratio."""
-    engines = [each for each in engines if any(name_of(each) in row.runs for row in rows)]
-    peers = [each for each in PEERS if any(each in row.runs for row in rows)]
-
-    def cell(row: Row, peer: str) -> str:
-        compared = [each for each in map(name_of, engines) if {each, peer} <= row.runs.keys()]
-        return "; ".join(rounded(row.ratio(each, peer, rate)) for each in compared)
-
-    lines = [[row.title, *(cell(row, peer) for peer in peers)] for row in rows]
-    lines = [line for line in lines if any(line[1:])]
-    return table([f"Ringhold on {'; '.join(engines)}", *(f"÷ {peer}" for peer in peers)], lines) if lines else ""
-
-
 def headline(rows: Sequence[Row]) -> str:
     """The table of the README. Empty unless all its rows and systems were measured."""
     shown = [row for row in rows if row.name in HEADLINE_ROWS]
     is_complete = len(shown) == len(HEADLINE_ROWS) and set(HEADLINE_SYSTEMS) <= shown[0].runs.keys()
     return comparison(shown, HEADLINE_SYSTEMS) if is_complete else ""
-
-
-def ratios_to_others(rows: Sequence[Row]) -> str:
-    """Raises BenchmarkFailed if there is nothing to compare."""
-    all_pairs = product(("rocksdb", "sqlite"), PEERS)
-    pairs = [
-        (ours, other) for ours, other in all_pairs if all({name_of(ours), other} <= row.runs.keys() for row in rows)
-    ]
-    if not pairs:
-        raise BenchmarkFailed("the table needs Ringhold and another system in all its rows")
-    lines = [[row.title, *(rounded(row.ratio(name_of(ours), other, rate)) for ours, other in pairs)] for row in rows]
-    return table(["", *(f"{ours} ÷ {other}" for ours, other in pairs)], lines)
 
 
 def secured(rows: Sequence[Row]) -> str:
@@ -182,18 +149,6 @@ def figures_and_facts(report: Report, heading: str) -> str:
 def transfer_rows(report: Report) -> list[Row]:
     """Without the rate of Sets, which the comparison has."""
     return [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
-
-
-def transactions(report: Report) -> str:
-    """Without the ratios that follow from the rates."""
-    figures = [each for each in report.figures if not each.is_at_least]
-    ratios = figures_and_facts(replace(report, figures=figures), "Relative cost")
-    return f"{comparison(transfer_rows(report))}\n\n{ratios}"
-
-
-def lookup_tables(report: Report) -> str:
-    by_query = replace(report, figures=[each for each in report.figures if each.unit == BY_QUERY])
-    return f"{comparison(report.rows)}\n\n{figures_and_facts(by_query, 'Relative rate')}"
 
 
 def unique_table(rows: Sequence[Row]) -> str:
@@ -274,22 +229,6 @@ def memory_table(reports: Mapping[str, Report]) -> str:
     return table(["one node", *ENGINES], [*idle, [f"peak with a budget of {BUDGET_MIB} MiB, MiB", *peaks]])
 
 
-def instructions_table() -> str:
-    counts = instructions.counts_on(ENGINES[0], ENGINES[0], COUNTED, instructions.QUICK_SHARE)
-    costs = instructions.count_instructions(ENGINES[0], ClusterSize(partitions=PARTITIONS_DEFAULT), counts, runs=1)
-    rows = [[OPERATIONS[each.name].title, f"{each.instructions / 1000:,.0f}"] for each in costs]
-    return table(["", f"thousand instructions, {ENGINES[0]}"], rows)
-
-
-def metrics_table() -> str:
-    counts = instructions.counts_on(MEMORY, MEMORY, ("get", "get_uncounted"), instructions.QUICK_SHARE)
-    size = ClusterSize(nodes=1, partitions=4)
-    counted, uncounted = (each.instructions for each in instructions.count_instructions(MEMORY, size, counts, runs=1))
-    share = f"{100 * (1 - uncounted / counted):.1f} %"
-    row = ["Get at the leader, engine in memory", f"{counted:,.0f}", f"{uncounted:,.0f}", share]
-    return table(["instructions", "with metrics", "without", "cost of the metrics"], [row])
-
-
 def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
     """When and on what a table was measured, with the versions of the other systems that are in it."""
     versions = [machine["python"], f"grpcio {machine['grpcio']}"]
@@ -336,10 +275,8 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("comparison", plan, machine)
     write(PAGE, {"comparison": comparison(report.rows)}, origin(machine, [report]))
     write(PAGE, {"secured": secured(report.rows)}, origin(machine))
-    lookups = measure("lookups", replace(plan, stored=None), machine)
-    write(PAGE, {"lookups": lookup_tables(lookups)}, origin(machine, [lookups]))
-    ratios = {"comparison-ratios": ratios_table(report.rows), "lookups-ratios": ratios_table(lookups.rows)}
-    write(METHOD_PAGE, ratios)
+    lookups = measure("lookups", replace(plan, stored=plan.stored and min(plan.stored, TICKETS)), machine)
+    write(PAGE, {"lookups": comparison(lookups.rows)}, origin(machine, [lookups]))
     write(README, {"headline": headline([*report.rows, *lookups.rows])})
 
 
@@ -355,24 +292,17 @@ def maintenance_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"maintenance": section}, origin(machine, [report]))
 
 
-def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    systems = plan.systems or ("rocksdb", "sqlite", "etcd")
-    large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
-    report = measure("comparison", large, machine)
-    write(METHOD_PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
-
-
 def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     """Only the default engine, unless the plan names others: each load takes minutes."""
     report = measure("filters", replace(plan, systems=plan.systems or ("sqlite", "mongodb")), machine)
-    bystanders = replace(report, figures=[each for each in report.figures if not each.is_at_least])
+    bystanders = replace(report, figures=[])
     sums = [row for row in report.rows if row.name != "filtered_page"]  # the table of lookups has its rate
     tables = f"{comparison(sums)}\n\n{figures_and_facts(bystanders, 'Result')}"
     write(PAGE, {"filters": tables}, origin(machine, [report]))
 
 
 def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("scaling", replace(plan, pace=Pace(plan.pace.rounds, SCALING_RUN_S)), machine)
+    report = measure("scaling", plan, machine)
     write(PAGE, {"scaling": capacities(report)}, origin(machine))
 
 
@@ -382,8 +312,7 @@ def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("transactions", plan, machine)
-    write(PAGE, {"transactions": transactions(report)}, origin(machine, [report]))
-    write(METHOD_PAGE, {"transactions-ratios": ratios_table(transfer_rows(report), ("rocksdb",))})
+    write(PAGE, {"transactions": comparison(transfer_rows(report))}, origin(machine, [report]))
 
 
 def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -413,23 +342,9 @@ def overload_stage(_: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"overload": overload_table(overload.run(overload.parse_arguments([])))}, origin(machine))
 
 
-def instructions_stage(_: Plan, machine: Mapping[str, str]) -> None:
-    write(METHOD_PAGE, {"instructions": instructions_table()}, origin(machine))
-
-
-def metrics_stage(_: Plan, machine: Mapping[str, str]) -> None:
-    write(METHOD_PAGE, {"metrics": metrics_table()}, origin(machine))
-
-
 def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     rows = backups.cost_rows(plan.stored or backups.RECORDS)
     write(PAGE, {"backup": table(["", backups.ENGINE], rows)}, origin(machine))
-
-
-def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    records = plan.stored or backups.LARGE_RECORDS
-    header = [f"{records:,} records", "command, MiB", "node, MiB"]
-    write(METHOD_PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
 
 
 def follow_stage(_plan: Plan, machine: Mapping[str, str]) -> None:
@@ -450,17 +365,13 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", *FOR_PEERS}),
     "unique": (unique_stage, {"rocksdict"}),
-    "large": (large_stage, {"rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
-    "backup-memory": (backup_memory_stage, {"rocksdict"}),
     "follow": (follow_stage, {"rocksdict"}),
     "move": (move_stage, {"rocksdict"}),
     "shortcuts": (shortcuts_stage, {"h2load"}),
     "rates": (rates_stage, {"h2load", "rocksdict"}),
     "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
     "overload": (overload_stage, set()),
-    "instructions": (instructions_stage, {"valgrind"}),
-    "metrics": (metrics_stage, {"valgrind"}),
 }
 """Each stage, with the programs and packages that it needs."""
 

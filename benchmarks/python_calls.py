@@ -1,11 +1,15 @@
 """`python -m benchmarks.python_calls`: counts the Python functions that run for one operation on all three nodes.
 
 Every call costs a fraction of a microsecond, so their number shows how direct the path of a request is. The figures
-depend neither on the machine nor on its load. C functions are not counted. See benchmarks/instructions.py for the cost.
+depend neither on the machine nor on its load. C functions are not counted.
+
+Each operation runs twice in the same virtual time, the second time twice as often. The difference excludes the nodes'
+background work.
 """
 
 import argparse
 import sys
+import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -42,11 +46,11 @@ def counting_calls() -> Iterator["Counter[CodeType]"]:
         sys.setprofile(None)
 
 
-async def calls_of(name: str, folder: Path) -> dict[CodeType, float]:
+async def calls_of(name: str, folder: Path, engine: str) -> dict[CodeType, float]:
     """The calls of each function for one operation, without the background work of the nodes."""
     operation = OPERATIONS[name]
-    async with in_process_cluster(MEMORY, folder, ClusterSize()) as cluster:
-        run = await operation.prepare(cluster, operation.count)
+    async with in_process_cluster(engine, folder, ClusterSize()) as cluster:
+        run = await operation.prepare(cluster)
         await run(operation.count)
         for _ in range(5):  # a new cluster does some work only once, which would count for one of the two runs
             await run_in_window(run, 0)
@@ -61,12 +65,12 @@ async def calls_of(name: str, folder: Path) -> dict[CodeType, float]:
     return {code: (count - once[code]) / per for code, count in twice.items()}
 
 
-def count_calls(name: str, folder: Path) -> dict[CodeType, float]:
+def count_calls(name: str, folder: Path, engine: str = MEMORY) -> dict[CodeType, float]:
     """`calls_of`, in virtual time."""
     found: dict[CodeType, float] = {}
 
     async def run() -> None:
-        found.update(await calls_of(name, folder))
+        found.update(await calls_of(name, folder, engine))
 
     run_in_virtual_time(run())
     return found
@@ -87,9 +91,11 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.python_calls", description=__doc__)
     parser.add_argument("operations", nargs="*", default=DEFAULT_OPERATIONS, help=f"of {', '.join(OPERATIONS)}")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="also list the N functions called most")
+    parser.add_argument("--engine", choices=(MEMORY, "sqlite", "rocksdb"), default=MEMORY)
     options = parser.parse_args(arguments)
     for name in options.operations:
-        calls = count_calls(name, Path())
+        with tempfile.TemporaryDirectory() as folder:
+            calls = count_calls(name, Path(folder), options.engine)
         print(
             f"{sum(calls.values()):8.1f} calls, {own_calls(calls):8.1f} of them in Ringhold: {OPERATIONS[name].title}"
         )

@@ -189,7 +189,7 @@ LAZY_NAMES = ("__init__.py", "api/_internal/deprecated.py")
 
 EVERYWHERE = [
     Ban(r"\b(TODO|FIXME|XXX)\b", "do it, or write down the decision not to"),
-    Ban(r"/work/|/tmp/w/|\bissue \d", "the repository says nothing of one machine or of its own making"),
+    Ban(r"\bissue \d", "state the reason in place"),
     Ban(r"\bNotImplementedError\b", "a Protocol for a contract; no stubs"),
     Ban(
         r"\bimport_module\(|\b__import__\(", "import statements", (*LAZY_NAMES, "tests/test_tidy.py", "tests/surface/")

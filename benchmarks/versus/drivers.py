@@ -15,7 +15,7 @@ from ringhold.api._internal.wire.channels import open_channel
 
 from . import sales
 from .postgresql_drivers import AsyncPostgreSql, PostgreSql
-from .records import ACCOUNT_PREFIX, NEWEST, PAGE, PERSON_PREFIX, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
+from .records import ACCOUNT_PREFIX, PAGE, PERSON_PREFIX, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
 
 TIMEOUT_S = 60.0
 ACCOUNTS_PER_REQUEST = 500
@@ -96,10 +96,6 @@ class Ringhold:
         summed = self._client.aggregate(measures, prefix=sales.PREFIX, group_by=field, allow_scan=True)
         return {group.key: group["revenue"] for group in summed.groups}
 
-    def newest(self, customer: str) -> list[bytes]:
-        found = self._client.query({"customer": customer}, prefix="order/", order_by="-created", limit=NEWEST)
-        return [record.key for record in found]
-
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         for first in range(0, len(keys), ACCOUNTS_PER_REQUEST):
             raise_errors(self._client.batch(Set(key, b"%d" % balance) for key in keys[first:][:ACCOUNTS_PER_REQUEST]))
@@ -131,7 +127,7 @@ class AsyncRinghold:
     async def get(self, key: bytes) -> bytes:
         return (await self._client.get(key)).value
 
-    async def set(self, record: tuple[Any, ...]) -> None:
+    async def set(self, record: tuple[bytes, bytes]) -> None:
         await self._client.set(*record)
 
     async def load(self, people: Sequence[Person]) -> None:
@@ -147,6 +143,9 @@ class AsyncRinghold:
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [record.value async for record in find_tickets(self._client, *query)]
+
+    async def count(self, city: bytes) -> int:
+        return await self._client.query({"city": city.decode()}, prefix=PERSON_PREFIX).count()
 
     async def tickets_by_index(self, query: tuple[str, str]) -> list[bytes]:
         return [match.record.value async for match in self._client.find(*query)]

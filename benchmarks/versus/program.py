@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, dataclass
 from functools import cache, partial
-from itertools import count, islice
+from itertools import islice
 from random import Random
 from typing import Any, TypeAlias
 
@@ -138,22 +138,6 @@ def grouped_sums(task: Task, _: Random) -> Calls:
         yield "country", sales.revenues(task.stored)
 
 
-def orders(prefix: bytes, *, with_entries: bool) -> Callable[[Task, Random], Calls]:
-    def calls(task: Task, rng: Random) -> Calls:
-        for number in count(rng.randrange(10**8)):
-            key = prefix + records.key_of(rng.randrange(10**9))
-            entries = {"customer": records.customer_of(number, task.stored), "status": records.status_of(number)}
-            yield (key, records.order(number, task.stored), entries if with_entries else {}), None
-
-    return calls
-
-
-def newest(task: Task, rng: Random) -> Calls:
-    while True:
-        customer = rng.randrange(task.stored // records.PER_CUSTOMER)
-        yield records.customer_of(customer, task.stored), records.newest_keys(customer, task.stored)
-
-
 def transfers(task: Task, rng: Random) -> Calls:
     """Between two of the first `stored` accounts that Ringhold keeps in different partitions."""
     while True:
@@ -193,9 +177,6 @@ WORKLOADS = {
     "filtered_page": ("filtered_page", partial(filtered_pages, "sale")),
     "page_by_entries": ("filtered_page", partial(filtered_pages, "resale")),
     "grouped_sum": ("grouped_sum", grouped_sums),
-    "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
-    "set_declared": ("set", orders(b"declared/", with_entries=False)),
-    "newest": ("newest", newest),
     "transfer": ("transfer", transfers),
     "function": ("transfer_by_function", transfers),
     "set_unique": ("set", sign_ups(b"unique/")),

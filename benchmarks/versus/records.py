@@ -7,7 +7,6 @@ from typing import NamedTuple
 PAGE = 100
 PER_CITY = 2_000
 PER_CUSTOMER = 1_000
-NEWEST = 10
 VALUE_BYTES = 100
 FEW_MATCHES = 5
 PERSON_PREFIX = b"p"
@@ -103,7 +102,3 @@ def order(number: int, orders: int) -> str:
         f'{{"id": "{number:09}", "customer": "{customer_of(number, orders)}", "created": {1_700_000_000 + number}, '
         f'"status": "{status_of(number)}", "total": {number % 997}}}'
     )
-
-
-def newest_keys(customer: int, orders: int) -> list[bytes]:
-    return [b"order/%09d" % number for number in range(customer, orders, orders // PER_CUSTOMER)[: -NEWEST - 1 : -1]]

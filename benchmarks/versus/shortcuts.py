@@ -25,6 +25,11 @@ RECORDS = 20_000
 WITH = "with"
 WITHOUT = "without"
 GAIN_MIN = 1.3
+MERGED_ROWS = {
+    "page": CLIENT_ROWS["page"],
+    "count": CLIENT_ROWS["count"],
+    "count_16": ("The same count, 16 callers", "count", 16),
+}
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
@@ -59,8 +64,7 @@ def page_rows(folder: Path, stored: int, stack: ExitStack) -> Iterator[Compariso
         driver.create_indexes()
     contestant.run(Task("load", LOADERS, stored, end=stored))
     contestant.reopen()
-    for name in ("page", "count"):
-        title, workload, callers = CLIENT_ROWS[name]
+    for name, (title, workload, callers) in MERGED_ROWS.items():
         cases = [PageCase(system, contestant, Task(workload, callers, stored)) for system in (WITH, WITHOUT)]
         yield Comparison(name, f"Merging in the client: {title}", cases)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import backups, bodies, echo, etcd, figures, load, manual, rounds, workloads
+from benchmarks import bodies, echo, etcd, figures, in_process, load, manual, rounds, workloads
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
 from benchmarks.bodies import framed, keys_by_leader, leader_of
@@ -51,16 +51,8 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
 @pytest.mark.long
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
-    for module in (bodies, echo, etcd, figures, load, manual, rounds, workloads):
+    for module in (bodies, echo, etcd, figures, in_process, load, manual, rounds, workloads):
         assert doctest.testmod(module).failed == 0
-
-
-@pytest.mark.exhaustive
-def test_the_memory_of_backups_can_be_measured(tmp_path, monkeypatch):
-    """Otherwise a command that is refused shows only after the restore of ten million records."""
-    monkeypatch.setattr(backups, "RESULTS", tmp_path)
-    monkeypatch.setattr(backups, "ENGINE", "sqlite")
-    assert [title for title, *_ in backups.memory_rows(100)] == ["restore", "backup", "increment"]
 
 
 def test_grpc_framing() -> None:

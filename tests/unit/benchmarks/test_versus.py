@@ -66,13 +66,6 @@ def test_capacity_is_that_of_the_busiest_node() -> None:
     assert "| Set | 1,000 | 1,800 | 3,000 | 500 | 3 | 0.5 |" in manual.capacities(report)
 
 
-def test_newest_orders() -> None:
-    """The expected keys are those of the customer's latest orders, the latest first."""
-    orders = [json.loads(records.order(number, 3_000)) for number in range(3_000)]
-    own = sorted((each for each in orders if each["customer"] == "customer-2"), key=lambda each: -each["created"])
-    assert records.newest_keys(2, 3_000) == [f"order/{each['id']}".encode() for each in own[: records.NEWEST]]
-
-
 async def test_a_wrong_answer_fails_the_run() -> None:
     """Neither one caller nor many count a call whose answer is wrong."""
 
@@ -96,13 +89,12 @@ def test_tables_have_what_was_measured() -> None:
         "| Get | 100 | 300 |",
         "| Set | 300 |  |",
     ]
-    assert manual.ratios_table(rows).splitlines() == ["| Ringhold on rocksdb | ÷ etcd |", "|---|--:|", "| Get | 0.33 |"]
-    assert manual.ratios_table(rows[1:]) == manual.headline(rows) == ""
+    assert manual.headline(rows) == ""
     assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
 
 
 def test_queries_are_judged_by_their_peers_and_by_find() -> None:
-    """One cell has the ratios of both engines."""
+    """Each engine has its own figure."""
     fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (400, 100))
     rows = [
         Row("equality_16", "Equality", {manual.OURS: slow}),
@@ -112,9 +104,6 @@ def test_queries_are_judged_by_their_peers_and_by_find() -> None:
     report = Report("lookups", "", {}, rows)
     report.figures += lookups.figures_of(rows)
     assert [(each.value, each.is_reached) for each in report.figures] == [(1, True), (0.25, False), (0.25, False)]
-    assert "| Page | 100 | 400 | 400 |" in manual.lookup_tables(report)
-    assert "| Page | 0.25; 1 |" in manual.ratios_table(rows)
-    assert "| 0.25 of the rate by `find` |" in manual.lookup_tables(report)
 
 
 def test_a_unique_index_is_judged_by_the_cpu_of_the_nodes() -> None:
@@ -151,39 +140,35 @@ def test_transfers_are_judged_by_other_rows() -> None:
     report.facts |= transactions.facts_of(report.rows)
     assert [(round(each.value, 2), each.is_reached) for each in report.figures] == [(3, True), (6, False), (0.3, True)]
     assert "the slowest call takes 0.70 s" in report.facts[f"transfer_hot: {manual.OURS}"]
-    assert "| transfer_1 | 100 |" in manual.transactions(report)
-    assert "set_1" not in manual.transactions(report)
+    assert [row.name for row in manual.transfer_rows(report)] == ["transfer_1", "transfer_64", "transfer_hot"]
 
 
 def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
-    """Single calls appear with their latencies, and on large stores with their ratios."""
+    """Single calls appear with their latencies."""
     ours = [Run(100, 1.0, 1.0, Percentiles(2, 5, 9))]
     theirs = [Run(400, 1.0, 1.0, Percentiles(1, 1, 1))]
     runs = {manual.OURS: ours, manual.name_of("sqlite"): ours, "etcd": theirs}
     reports = {name: Report(name, "", {}, [Row(name, name, runs)]) for name in ("unary", "batches", "bulk")}
     assert {"| unary | 2 (5) | 2 (5) |", "| bulk | 100 | 100 |"} <= set(manual.rates(reports).splitlines())
-    assert manual.ratios_to_others(reports["unary"].rows).endswith("| unary | 0.25 | 0.25 |")
 
 
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     results = ["comparison", "secured", "declared", "rates", "failover", "memory", "overload", "transactions"]
     results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique", "ycsb", "maintenance"]
-    details = ["instructions", "metrics", "large", "shortcuts", "backup-memory"]
-    details += ["comparison-ratios", "lookups-ratios", "transactions-ratios"]
-    for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, details), (manual.README, ["headline"])):
+    for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, ["shortcuts"]), (manual.README, ["headline"])):
         assert manual.with_sections(page.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
 
 
-def test_the_comparison_rewrites_its_three_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rates, ratios and the headline each reach their page, in tables that are narrow enough for the site."""
+def test_the_comparison_rewrites_its_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rates and the headline each reach their page, in tables that are narrow enough for the site."""
     runs = {each: [Run(100, 1.0, 1.0, Percentiles(1, 1, 1))] for each in (*manual.HEADLINE_SYSTEMS, "MongoDB")}
     names = {"comparison": [*comparison.CLIENT_ROWS], "lookups": [*lookups.ROWS, *lookups.PAGE_ROWS]}
     reports = {table: Report(table, "", {}, [Row(name, "@new", runs) for name in names[table]]) for table in names}
     monkeypatch.setattr(manual, "measure", lambda table, *_: reports[table])
     monkeypatch.setattr(manual, "origin", lambda *_: "")
     total = sum(map(len, names.values()))
-    expected_rows = {"PAGE": total, "METHOD_PAGE": total, "README": len(manual.HEADLINE_ROWS)}
+    expected_rows = {"PAGE": total, "README": len(manual.HEADLINE_ROWS)}
     for page in expected_rows:
         (tmp_path / page).write_text(getattr(manual, page).read_text())
         monkeypatch.setattr(manual, page, tmp_path / page)

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.client_instructions`: counts the instructions of AsyncClient per operation.
+"""The operations of AsyncClient whose Python calls the tests count.
 
 The client's channels are replaced by ones in memory that answer at once, so that only the client is counted. gRPC and
 the nodes are left out.
@@ -6,10 +6,7 @@ the nodes are left out.
 
 import asyncio
 import gc
-import sys
-import tempfile
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeAlias
 from unittest.mock import patch
 
@@ -18,18 +15,14 @@ from ringhold.api.client._async import connections as async_connections
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
 from .bodies import VALUE, key_of
-from .callgrind import by_part, counted_sections, difference, mark
-from .errors import BenchmarkFailed
 
 ADDRESSES = ("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
 PARTITIONS = 64
 CALLERS = 256
 BATCH = 500
-COUNT = 10 * CALLERS
-"""Operations to count."""
 
 PATIENT = ClientConfig(attempt_timeout_s=1e3, bulk_attempt_timeout_s=1e3, topology_age_s_max=1e6, anchor_age_s_max=1e6)
-"""Under valgrind everything takes fifty times as long."""
+"""Keeps retries and refreshes out of the count, however slow the machine is."""
 
 HEADER = kv_pb2.Header(topology_epoch=1, log_time_ms=1_000_000)
 ANSWERS: Mapping[str, Any] = {
@@ -126,26 +119,3 @@ async def run_operation(name: str, count: int, before_each_run: Callable[[], Non
                 await OPERATIONS[name](client, repeats * count)
             before_each_run()
             gc.enable()
-
-
-def main(arguments: Sequence[str]) -> int:
-    """Counts each operation in a process of its own, which is this module with the name of the operation."""
-    if arguments:
-        asyncio.run(run_operation(arguments[0], COUNT, mark))
-        return 0
-    for name in OPERATIONS:
-        command = [sys.executable, "-m", "benchmarks.client_instructions", name]
-        try:
-            with tempfile.TemporaryDirectory() as folder:
-                (_, once, twice), _ = counted_sections(command, Path(folder), 3)
-        except BenchmarkFailed as error:
-            print(f"client_instructions: {error}", file=sys.stderr)
-            return 1
-        parts = by_part(difference(once, twice, COUNT))
-        shares = ", ".join(f"{part} {instructions:,.0f}" for part, instructions in parts.items())
-        print(f"{name}: {sum(parts.values()):,.0f} instructions per operation ({shares})", flush=True)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -5,7 +5,7 @@ from types import CodeType
 
 import pytest
 
-from benchmarks.client_instructions import CALLERS, OPERATIONS, run_operation
+from benchmarks.client_calls import CALLERS, OPERATIONS, run_operation
 from benchmarks.python_calls import counting_calls, own_calls
 
 COUNT = 4 * CALLERS
@@ -14,7 +14,7 @@ COUNT = 4 * CALLERS
 @pytest.mark.long
 @pytest.mark.parametrize(("operation", "calls_max"), [("set", 48), ("get", 42), ("batch", 16)])
 async def test_an_operation_takes_a_bounded_number_of_calls(operation: str, calls_max: float) -> None:
-    """Of the client's own functions, without gRPC. `python -m benchmarks.client_instructions` has the instructions."""
+    """Of the client's own functions, without gRPC."""
     readings: list[Counter[CodeType]] = []
     with counting_calls() as calls:
         await run_operation(operation, COUNT, lambda: readings.append(calls.copy()))
