@@ -23,7 +23,7 @@ from .plan import Plan
 from .report import Cell, Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
-from .versus import maintenance, unique, ycsb
+from .versus import maintenance, transactions, unique, ycsb
 from .versus.comparison import SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
 from .versus.lookups import TICKETS
@@ -43,6 +43,7 @@ SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
 FOLLOW_ROUNDS = 16
+SCALING_IDLE_S = 4.0
 SYSTEMS = (name_of("sqlite"), OURS, OURS + BASELINE_SUFFIX, *PEERS)
 CURRENT_SYSTEMS = (name_of("sqlite"), OURS, *PEERS)
 HEADLINE_SYSTEMS = (name_of("sqlite"), OURS, ETCD, SHARDED, POSTGRESQL)
@@ -144,11 +145,6 @@ def figures_and_facts(report: Report, heading: str) -> str:
     figures = [[each.title, f"{each.value:.2f} {each.unit}"] for each in report.figures]
     facts = [[title, text] for title, text in report.facts.items() if title.startswith(SHOWN_FACTS)]
     return table(["", heading], [*figures, *facts])
-
-
-def transfer_rows(report: Report) -> list[Row]:
-    """Without the rate of Sets, which the comparison has."""
-    return [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
 
 
 def unique_table(rows: Sequence[Row]) -> str:
@@ -302,7 +298,7 @@ def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("scaling", plan, machine)
+    report = measure("scaling", replace(plan, idle_s=SCALING_IDLE_S), machine)
     write(PAGE, {"scaling": capacities(report)}, origin(machine))
 
 
@@ -311,8 +307,9 @@ def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("transactions", plan, machine)
-    write(PAGE, {"transactions": comparison(transfer_rows(report))}, origin(machine, [report]))
+    rows = frozenset(transactions.ROWS) - {"set_1"}  # the comparison has the rate of Sets
+    report = measure("transactions", replace(plan, rows=rows), machine)
+    write(PAGE, {"transactions": comparison(report.rows)}, origin(machine, [report]))
 
 
 def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:

@@ -267,7 +267,7 @@ def violations(files: list[Path], bans: list[Ban]) -> list[str]:
     return found
 
 
-def test_nothing_is_unfinished_or_local() -> None:
+def test_nothing_is_unfinished() -> None:
     """No file of code, text or configuration has a stub, an open note or a path of one machine."""
     texts = [path for path in [*PAGES, *ROOT.glob("[!.]*.*"), ROOT / "Makefile", ROOT / "Dockerfile"] if path.is_file()]
     protos = list((ROOT / "api").rglob("*.proto"))

@@ -140,7 +140,6 @@ def test_transfers_are_judged_by_other_rows() -> None:
     report.facts |= transactions.facts_of(report.rows)
     assert [(round(each.value, 2), each.is_reached) for each in report.figures] == [(3, True), (6, False), (0.3, True)]
     assert "the slowest call takes 0.70 s" in report.facts[f"transfer_hot: {manual.OURS}"]
-    assert [row.name for row in manual.transfer_rows(report)] == ["transfer_1", "transfer_64", "transfer_hot"]
 
 
 def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
