@@ -69,6 +69,7 @@ from .records import fill_record, get_response, header_of, is_stale, stale_heade
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
 from .submitter import Submitter
+from .transactions.claim_prediction import ClaimPredictor
 from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_across_shards, plan_transaction
 from .transactions.requests import (
@@ -164,7 +165,12 @@ class Gateway:
         supervisor, factor = host.supervisor, host.timeout_factor
         self.observers = observers_of(host, self.local_queries)
         self.coordinator = Coordinator(
-            router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor
+            router=router,
+            predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
+            topology=host.topology,
+            supervisor=supervisor,
+            rng=rng,
+            timeout_factor=factor,
         )
         self.submitter = Submitter(router=router, coordinator=self.coordinator)
         self.resolver = Resolver(
@@ -496,7 +502,6 @@ class Gateway:
             raise cross_partition(keys[0], other_key, topology.partitions)
         make_plan = plan_transaction if validation is None else plan_across_shards
         plan = make_plan(command, keys, lists, topology.partitions)
-        plan.prepares_home = self.local_claims.expects_claims(plan.home, transaction)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
         return outcome, header_of(partition, topology, log_time_ms)
 

@@ -1,6 +1,9 @@
 """Counts the serial round trips between nodes that calls take, as docs/operate/capacity-planning.md lists them."""
 
 import asyncio
+import json
+from collections import defaultdict
+from itertools import product
 
 import pytest
 from simulation.test_index_builds import settled, soon
@@ -10,7 +13,7 @@ from simulation.world.network import NetworkConditions
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import Overloaded
+from ringhold import DuplicateValue, Overloaded
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 
 pytestmark = pytest.mark.long
@@ -29,30 +32,68 @@ async def round_trips(node, method, request):
     return round((node._clock.now() - started) / ROUND_TRIP_S)
 
 
-@pytest.mark.parametrize("indexed", [0, 1], ids=["in the home", "in another partition"])
+async def with_unique_index(made):
+    definition = {"name": "i", "fields": ["a"], "unique": True}
+    node = made.node(0)
+    await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+    await settled(node)
+    for group in node.groups.group_ids:  # a gateway needs a round trip to learn the log time of a group
+        await node.gateway.router.read(group, (), soon(node))
+    move_apart(made)
+    return node
+
+
+def setting(values, **fields):
+    sets = [{"set": {"key": key, "value": json.dumps({"a": value}).encode()}} for key, value in values.items()]
+    return kv_pb2.TransactRequest(then=sets, **fields)
+
+
 @virtual_time
-async def test_a_transaction_prepares_its_home_at_once_only_if_it_inserts_a_unique_value(indexed):
+async def test_inserting_a_unique_value_takes_at_most_six_round_trips():
+    """That holds wherever the home, the other record and the claim are led. The values spread the claims."""
     async with cluster() as made:
-        node, keys = made.node(0), [made.key_of(0), made.key_of(1)]
-        definition = {"name": "i", "prefix": keys[indexed], "fields": ["a"], "unique": True}
-        await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
-        await settled(node)
-        for group in node.groups.group_ids:  # a gateway needs a round trip to learn the log time of a group
-            await node.gateway.router.read(group, (), soon(node))
-        move_apart(made)
-
-        def setting(value, when=()):
-            sets = [{"set": {"key": key, "value": b'{"a": %d}' % value}} for key in keys]
-            return kv_pb2.TransactRequest(when=when, then=sets)
-
-        counts = {await round_trips(node, node.gateway.transact, setting(value)) for value in range(8)}
-        assert counts == {6, 7}  # seven if another node leads the claim
+        node, counts = await with_unique_index(made), defaultdict(set)
+        for value, (home, other, _) in enumerate(product(range(2), range(3), range(5))):
+            first = b"{%b}first%d" % (made.key_of(home), value)
+            second = b"{%b}second%d" % (made.key_of(other), value)
+            request = setting({first: None, second: value} if value % 2 else {first: value, second: None})
+            counts[home, other].add(await round_trips(node, node.gateway.transact, request))
+        most = {placement: max(each) for placement, each in counts.items()}
+        assert most == {(0, 0): 4, (0, 1): 5, (0, 2): 5, (1, 0): 6, (1, 1): 6, (1, 2): 6}
         assert node.gateway.coordinator.repeated == 0
 
-        version = await put(node, keys[0], b'{"a": 7}')
-        update = setting(7, [{"key": keys[indexed], "condition": {"present": True}}])
-        assert await round_trips(node, node.gateway.transact, update) == 5
-        assert await put(node, keys[0], b'{"a": 7}') == version + 2  # versions count the entries of the home's log
+
+@virtual_time
+async def test_an_update_that_keeps_its_unique_value_locks_no_claim():
+    async with cluster() as made:
+        node, home, other = await with_unique_index(made), made.key_of(0), made.key_of(1)
+        values = {home: 1, other: 2}
+        await node.gateway.transact(setting(values), soon(node))
+
+        async def log_entries():
+            await pass_time(0.5)
+            return sum(node.groups.state_machine(group).state.applied_index for group in node.groups.group_ids)
+
+        present = [{"key": key, "condition": {"present": True}} for key in values]
+        for when, entries in ((present, 3), ([], 4)):  # without conditions, the home is prepared too
+            before = await log_entries()
+            assert await round_trips(node, node.gateway.transact, setting(values, when=when)) == 5
+            assert await log_entries() - before == entries
+
+
+@virtual_time
+async def test_a_wrongly_predicted_claim_is_not_committed():
+    """The branch that runs gives the value to another key, and then to none."""
+    async with cluster() as made:
+        node, predicted, holder = await with_unique_index(made), made.key_of(0), made.key_of(1)
+        failing = [{"key": b"missing", "condition": {"present": True}}]
+        for otherwise in (setting({holder: 1}).then, setting({made.key_of(2): 2}).then):
+            request = setting({predicted: 1}, when=failing, otherwise=otherwise)
+            assert not (await node.gateway.transact(request, soon(node))).succeeded
+            await pass_time(0.5)
+            assert not any(node.groups.state_machine(group).state.prepared_parts for group in node.groups.group_ids)
+            with pytest.raises(DuplicateValue):
+                await put(node, b"rival", b'{"a": 1}')
 
 
 @pytest.mark.parametrize(("gateways", "round_trips_max"), [(1, 10), (3, 30)])

@@ -10,13 +10,12 @@ from typing import NamedTuple
 from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
-from ....ring.topology import SYSTEM_GROUP, Topology
+from ....ring.topology import Topology
 from ...reading.queries import FILTERS_MAX
 from ...replication.pending import WAIT_SHARE, keys_locked
 from ...replication.replicas import ReplicaSet
 from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ...statemachine.locks import ClaimName
-from ...statemachine.operations import parse_operations
 from ...statemachine.records import RecordStateMachine
 from ...statemachine.steps import ATTEMPT_BYTES, CANDIDATES_MAX
 from ...storage.checksums import Damaged, decode_message
@@ -25,7 +24,7 @@ from ...storage.keyspace import Kind, prefix
 from ..records import unreadable
 from ..routing.router import Router
 from ..transactions.claims import group_of_claim
-from ..transactions.plans import group_of_key, inserted_keys
+from ..transactions.plans import group_of_key
 from .local_query import LocalQueries
 
 ROUNDS_MAX = 3
@@ -73,7 +72,7 @@ class ClaimReading(NamedTuple):
 
 
 class LocalClaims:
-    """Serves lookups for the claims in the partitions that this node leads, and predicts the need for claims."""
+    """Serves lookups for the claims in the partitions that this node leads."""
 
     def __init__(
         self,
@@ -90,26 +89,6 @@ class LocalClaims:
         self._replica_set = replica_set
         self._engine = engine
         self._topology = topology
-
-    def expects_claims(self, home: int, transaction: bytes) -> bool:
-        """Whether the transaction inserts a record under a unique index. Updates rarely change a unique value.
-
-        A wrong prediction only costs time, so the catalog of any local replica is recent enough.
-        """
-        groups = self._groups
-        for group in [home] if groups.is_healthy(home) else filter(groups.is_healthy, groups.group_ids):
-            machine = groups.state_machine(group)
-            if group == SYSTEM_GROUP or not isinstance(machine, RecordStateMachine):
-                continue
-            if not machine.state.has_unique_index:
-                return False
-            try:
-                unique_names = machine.indexes.outline(self._engine).unique_names_by_prefix
-            except Damaged as error:
-                self._replica_set.rebuild_from_peers(group, str(error))
-                return False
-            return any(map(unique_names.on_key, inserted_keys(parse_operations(transaction))))
-        return False
 
     async def serve(self, request: Request) -> Reply:
         """Answer another node. Raises as `find`."""

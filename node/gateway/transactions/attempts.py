@@ -45,7 +45,12 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     reports: dict[int, Report] = {}
     gains_entries = False
     preparations = record_preparations(plan, topology.partitions)
-    for each, (name, report) in zip(preparations, await parts.prepare_all(preparations), strict=True):
+    claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
+    if plan.predicted_claims and not plan.is_ordered:
+        prepared = await claiming.prepare_with_predicted(preparations)
+    else:
+        prepared = await parts.prepare_all(preparations)
+    for each, (name, report) in zip(preparations, prepared, strict=True):
         if each.share is None:
             continue
         reports[each.group] = report
@@ -60,7 +65,6 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     is_home_last = (not preparations or preparations[-1].group < plan.home) and not plan.wanted
     step.may_wait = plan.may_wait and is_home_last
 
-    claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
     if plan.wanted:
         decide.grants.extend(await claiming.claim_for_command(decide.then))
     elif gains_entries or plan.prepares_home:

@@ -19,7 +19,7 @@ from ...replication.pending import KeysLocked
 from ...statemachine.steps import CANDIDATES_MAX, CLAIMS_PER_PART_MAX, GRANTS_MAX, PROBES_PER_PART_MAX
 from ...statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refusal
 from ..records import unreadable
-from .parts import AttemptParts, Preparation, TryAgain
+from .parts import AttemptParts, Preparation, Prepared, TryAgain
 from .plans import CommitPlan, ProbedClaim, group_of_key, refuse
 
 Item = TypeVar("Item")
@@ -41,6 +41,21 @@ class Claiming:
         self._locked: list[tuple[PartName, Sequence[bytes]]] = []
         """Each part with its entries."""
         self._stored: dict[bytes, Sequence[bytes]] = {}
+        self._predicted: dict[tuple[bytes, ...], Prepared] = {}
+        """The parts of the predicted claims, by their entries."""
+
+    async def prepare_with_predicted(self, records: Sequence[Preparation]) -> list[Prepared]:
+        """Prepare the records and the predicted claims in one round. Returns the parts of the records.
+
+        No decision lists a part whose claims turn out to be wrong, so it is aborted.
+        """
+        assert not self._plan.is_ordered, "it could later wait for a claim that precedes the predicted ones"
+        predicted = self._plan.predicted_claims
+        chunks = self._chunks(predicted)
+        claims = [preparation_of(group, entries, predicted) for entries, group in chunks.items()]
+        prepared = await self._parts.prepare([*records, *claims], may_wait=False)
+        self._predicted = dict(zip(chunks, prepared[len(records) :], strict=True))
+        return prepared[: len(records)]
 
     async def claim_for_branch(
         self, gained: Sequence[UniqueEntry], lost: Container[tuple[bytes, bytes]], branch: Branch
@@ -106,14 +121,25 @@ class Claiming:
         """
         assert not self._locked, "an attempt locks all its claims in one pass, or they would have no order"
         assert len(wanted) <= GRANTS_MAX
-        placed = [(group_of_claim(entry, self._partitions), entry) for entry in wanted]
-        chunks = list(in_parts(placed, CLAIMS_PER_PART_MAX))
-        prepared = await self._parts.prepare_all([preparation_of(group, entries, wanted) for group, entries in chunks])
-        for (_, entries), (name, report) in zip(chunks, prepared, strict=True):
+        chunks = self._chunks(wanted)
+        missing = [entries for entries in chunks if not self._is_predicted(entries, wanted)]
+        added = await self._parts.prepare_all([preparation_of(chunks[each], each, wanted) for each in missing])
+        prepared = self._predicted | dict(zip(missing, added, strict=True))
+        for entries in chunks:
+            name, report = prepared[entries]
             if len(report.claims) != len(entries):
                 raise unreadable("the report of a partition", ValueError("it lacks a claim"))
             self._locked.append((name, entries))
             self._stored.update((entry, claim.keys[:]) for entry, claim in zip(entries, report.claims[:], strict=True))
+
+    def _chunks(self, entries: Iterable[bytes]) -> dict[tuple[bytes, ...], int]:
+        """The entries of each part, with its group, in the order of locks."""
+        placed = [(group_of_claim(entry, self._partitions), entry) for entry in entries]
+        return {tuple(some): group for group, some in in_parts(placed, CLAIMS_PER_PART_MAX)}
+
+    def _is_predicted(self, entries: tuple[bytes, ...], wanted: KeysByEntry) -> bool:
+        """Whether a part is already prepared with exactly these claims, for the same keys."""
+        return entries in self._predicted and all(self._plan.predicted_claims[each] == wanted[each] for each in entries)
 
     def _other_candidates(self, wanted: KeysByEntry) -> list[tuple[bytes, bytes]]:
         """(entry, key) of the other records that the stored claims name."""

@@ -34,6 +34,7 @@ from ..outcomes import raise_verdict, read_outcome
 from ..records import unreadable
 from ..routing.router import ClaimsNeeded, Router
 from .attempts import PrepareAttempt, observe_queries
+from .claim_prediction import ClaimPredictor
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
 from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
 from .shared_claims import SharedClaims, sharing_sets
@@ -74,6 +75,7 @@ class Coordinator:
         self,
         *,
         router: Router,
+        predictor: ClaimPredictor,
         topology: Callable[[], Topology],
         supervisor: Supervisor,
         rng: random.Random,
@@ -81,6 +83,7 @@ class Coordinator:
     ) -> None:
         self.decided = self.repeated = 0
         self._router = router
+        self._predictor = predictor
         self._topology = topology
         self._supervisor = supervisor
         self._rng = rng
@@ -232,6 +235,8 @@ class Coordinator:
 
     async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
         """Make attempts until the request has a final verdict."""
+        if plan.shares:
+            await self._predictor.predict(plan)
         in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
         if not in_use.keys().isdisjoint(keys):
             plan.learn_conflict()
@@ -246,6 +251,7 @@ class Coordinator:
                 try:
                     return await self._attempt(plan, deadline, prepare)
                 except TryAgain as failure:
+                    plan.predicted_claims.clear()  # it may have failed over a claim that it does not need
                     plan.last_attempt_s = self._router.clock.now() - began_at
                     self.repeated += 1
                     if not await self._router.retry_policy.pause(failures, deadline):

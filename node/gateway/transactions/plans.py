@@ -17,13 +17,11 @@ from ...statemachine.operations import (
     CHECK,
     CHECK_RANGES,
     CONDITIONAL,
-    OPCODES,
     PATCH_KINDS,
     READING_KINDS,
     Command,
     Condition,
     ConditionKind,
-    Operand,
     Operation,
     compares_ranges,
     encode_transaction,
@@ -86,6 +84,8 @@ class CommitPlan:
     """Whether a read has shown that one of the conditions fails, or the ranges have turned out to be changed."""
     prepares_home: bool = False
     """Whether the home must report like the others, because a transaction gains unique entries, or probably does."""
+    predicted_claims: dict[bytes, list[bytes]] = field(default_factory=dict)
+    """The entries that a transaction probably gains, each with its key. Only the first attempt uses them."""
     is_ordered_early: bool = False
     """Whether it queries across shards, so that it takes its place in the serial order before it is decided."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
@@ -174,19 +174,6 @@ def optimistic_conditions(transaction: Sequence[Operation]) -> list[tuple[bytes,
     checks = [(key, split_operation(kind, rest)[0]) for kind, key, rest in when if kind == CHECK | CONDITIONAL]
     conditions = [(key, condition) for key, condition in checks if condition is not None]
     return conditions if not otherwise and any(each.kind is ConditionKind.VERSION for _, each in conditions) else []
-
-
-def inserted_keys(transaction: Sequence[Operation]) -> set[bytes]:
-    """The keys that a transaction sets, except those whose records a condition requires to exist."""
-    written: set[bytes] = set()
-    existing: set[bytes] = set()
-    for kind, key, rest in transaction:
-        if OPCODES[kind & ~CONDITIONAL].operand is Operand.CONTENT:
-            written.add(key)
-        condition = split_operation(kind, rest)[0]
-        if condition is not None and not condition.is_met(0):
-            existing.add(key)
-    return written - existing
 
 
 def plan_loss(plan: CommitPlan) -> CommitPlan:
