@@ -1,19 +1,17 @@
 """The configuration of the client: timeouts, backoffs and limits."""
 
 from dataclasses import dataclass, fields
+from typing import Any
 
 from ..._internal.arguments import check_bool, check_int, check_seconds
 from ...errors import InvalidRequest, Reason
 
 MIB = 1024 * 1024
 
-
-class DefaultSeconds(float):
-    """A default that can be told from the same number when the application passes it."""
-
-
-ATTEMPT_TIMEOUT_S = DefaultSeconds(1.0)
-BULK_ATTEMPT_TIMEOUT_S = DefaultSeconds(3.0)
+# An explicit timeout has another meaning than an equal default, so defaults are recognised by identity. A subclass of
+# float would break serializers such as yaml.safe_dump, and the interpreter may share a literal with the application.
+ATTEMPT_TIMEOUT_S = float("1")
+BULK_ATTEMPT_TIMEOUT_S = float("3")
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +158,22 @@ class ClientConfig:
             if value < 0:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{each.name} is {value}, it must not be negative")
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Omits the defaults, because pickle does not preserve the identity of floats."""
+        changed = [each.name for each in fields(self) if getattr(self, each.name) is not each.default]
+        return restore_config, (type(self), {name: getattr(self, name) for name in changed})
+
+
+def restore_config(kind: type[ClientConfig], changed: dict[str, object]) -> ClientConfig:
+    """Pickles refer to this function by name. It skips `__init__`, whose parameters a subclass may change."""
+    config = object.__new__(kind)
+    for each in fields(kind):
+        object.__setattr__(config, each.name, changed.get(each.name, each.default))
+    return config
+
 
 def has_fixed_attempts(config: ClientConfig) -> bool:
     """Whether the application has set an attempt timeout."""
-    return not (type(config.attempt_timeout_s) is type(config.bulk_attempt_timeout_s) is DefaultSeconds)
+    return not (
+        config.attempt_timeout_s is ATTEMPT_TIMEOUT_S and config.bulk_attempt_timeout_s is BULK_ATTEMPT_TIMEOUT_S
+    )

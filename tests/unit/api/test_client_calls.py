@@ -1,11 +1,13 @@
 """The state machines of calls: retries, endpoints and final errors. There is no network."""
 
+import pickle
 import random
 from copy import deepcopy
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import pytest
+import yaml
 from support.client_core import (
     ENDPOINTS,
     batch_results,
@@ -631,6 +633,8 @@ def test_only_first_attempts_at_the_leader_can_coalesce() -> None:
     ("config", "timeout_s"),
     [
         (replace(deepcopy(ClientConfig()), direct=False), 10.0),
+        (pickle.loads(pickle.dumps(ClientConfig())), 10.0),
+        (pickle.loads(pickle.dumps(ClientConfig(attempt_timeout_s=1.0))), 1.0),
         (ClientConfig(attempt_timeout_s=1.0), 1.0),
         (ClientConfig(bulk_attempt_timeout_s=3.0), 1.0),
     ],
@@ -641,6 +645,10 @@ def test_an_explicit_attempt_timeout_limits_the_whole_attempt(config: ClientConf
     core.routing.update_topology(topology(), "a:1", 0.0)
     call = core.get("k", None)
     assert next_attempt(call, call.start(0.0), 0.0).timeout_s == timeout_s
+
+
+def test_a_strict_serializer_accepts_the_default_configuration() -> None:
+    assert ClientConfig(**yaml.safe_load(yaml.safe_dump(asdict(ClientConfig())))) == ClientConfig()
 
 
 def test_the_first_contact_outlasts_slow_endpoints() -> None:

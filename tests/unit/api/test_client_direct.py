@@ -17,7 +17,6 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
 from ringhold.api._internal.wire import frames
-from ringhold.api.client._core.config import DefaultSeconds
 from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.tls import make_context
@@ -211,15 +210,25 @@ async def test_a_mutation_without_a_response_is_in_doubt(node: Node, connect) ->
         await until(lambda: node.sets and not node.waiting)
 
 
+SILENCE_S = 0.15
+
+
+@pytest.fixture
+def short_default_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes SILENCE_S count as the default attempt timeout, which limits only how long a node is silent."""
+    monkeypatch.setattr("ringhold.api.client._core.config.ATTEMPT_TIMEOUT_S", SILENCE_S)
+
+
 @pytest.mark.parametrize(
     "config",
     [
         ClientConfig(attempt_timeout_s=0.2),
-        ClientConfig(attempt_timeout_s=DefaultSeconds(0.2), keepalive_s=600),
+        ClientConfig(attempt_timeout_s=SILENCE_S, keepalive_s=600),
         ClientConfig(attempt_timeout_s=600, keepalive_s=0.1, keepalive_timeout_s=0.1),
     ],
     ids=["by a timeout", "by its silence", "by a ping"],
 )
+@pytest.mark.usefixtures("short_default_timeout")
 async def test_a_silent_connection_is_noticed(node: Node, connect, config: ClientConfig, monkeypatch) -> None:
     """The call continues over gRPC."""
     async with relay_to(node.served.port) as relay:
@@ -254,12 +263,13 @@ async def test_a_response_that_precedes_its_pong_keeps_the_connection(node: Node
 
 @pytest.mark.long
 @pytest.mark.parametrize("connect", [InThread], indirect=True)
+@pytest.mark.usefixtures("short_default_timeout")
 async def test_a_slow_handshake_outlives_its_attempt(node: Node, connect, caplog: pytest.LogCaptureFixture) -> None:
     """Otherwise each call to a distant leader would restart it. Meanwhile, the given endpoint serves the retries."""
     caplog.set_level("DEBUG", "ringhold.client")
     async with (
         relay_to(int(node.address.rpartition(":")[2]), round_trip_s=600) as relay,
-        connect(ClientConfig(attempt_timeout_s=DefaultSeconds(0.1), connect_timeout_s=600, direct=False)) as client,
+        connect(ClientConfig(attempt_timeout_s=SILENCE_S, connect_timeout_s=600, direct=False)) as client,
     ):
         node.address = f"127.0.0.1:{relay.port}"
 
@@ -272,12 +282,13 @@ async def test_a_slow_handshake_outlives_its_attempt(node: Node, connect, caplog
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("short_default_timeout")
 async def test_a_silent_grpc_connection_is_given_up(node: Node, connect, caplog: pytest.LogCaptureFixture) -> None:
     """The attempt ends before the deadline, so that the call is retried."""
     caplog.set_level("DEBUG", "ringhold.client")
     async with relay_to(int(node.address.rpartition(":")[2])) as relay:
         node.address = f"127.0.0.1:{relay.port}"
-        async with connect(ClientConfig(attempt_timeout_s=DefaultSeconds(0.1), direct=False)) as client:
+        async with connect(ClientConfig(attempt_timeout_s=SILENCE_S, direct=False)) as client:
             await client.get("k")
             relay.is_silent = True
             caplog.clear()
