@@ -23,7 +23,7 @@ from ...ring import changes
 from ...ring.access import AccessOperation, EndSession, Right, Role
 from ...ring.feature_levels import BACKUPS_LEVEL, ENDED_SESSIONS_LEVEL, INDEXES_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
-from ..gateway.routing.router import Router
+from ..gateway.routing.router import LeaderAttempt, Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
@@ -80,12 +80,13 @@ class AccessCommands:
         if any(isinstance(each, EndSession) for each in operations):
             self._admit_sign_out(operations, author, level)
 
-        async def forward(leader: str, timeout_s: float) -> int:
+        async def forward(leader: LeaderAttempt) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
-            return (await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)).change_access.epoch
+            return (await leader.send(forwarded)).change_access.epoch
 
-        commit = partial(self._commit, operations, author)
-        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, commit, forward)
+        epoch = await self._router.call_leader(
+            SYSTEM_GROUP, deadline, lambda _: self._commit(operations, author), forward
+        )
         unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
@@ -112,19 +113,20 @@ class AccessCommands:
     async def committed_epoch(self, deadline: float) -> int:
         """Ask the leader of the system group for the epoch of the newest rules. Raises RingholdError."""
 
-        async def ask(leader: str, timeout_s: float) -> int:
-            send = partial(self._router.request, leader, SYSTEM_GROUP, timeout_s=timeout_s)
+        async def ask(leader: LeaderAttempt) -> int:
             try:
-                return (await send(Request(epoch=EpochRequest()))).epoch.epoch
+                return (await leader.send(Request(epoch=EpochRequest()))).epoch.epoch
             except RingholdError as error:
                 if error.reason != "UNKNOWN_REQUEST":
                     raise
-            described = (await send(Request(describe=DescribeRequest()))).describe  # of release 8549a2d
+            described = (await leader.send(Request(describe=DescribeRequest()))).describe  # of release 8549a2d
             if all(led.group != SYSTEM_GROUP for led in described.led_groups):
                 raise NotLeader(SYSTEM_GROUP, None, 0)
             return described.topology_epoch
 
-        return await self._router.call_leader(SYSTEM_GROUP, deadline, self._topology_changes.committed_epoch, ask)
+        return await self._router.call_leader(
+            SYSTEM_GROUP, deadline, lambda _: self._topology_changes.committed_epoch(), ask
+        )
 
     async def serve_forwarded(self, request: Request) -> Reply:
         """Commit a change that another node forwarded to the leader. Raises what `_commit` raises."""

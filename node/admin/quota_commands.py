@@ -15,7 +15,7 @@ from ...ring.access import Permissions, Right
 from ...ring.feature_levels import QUOTAS_LEVEL
 from ...ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
 from ..context import NodeContext
-from ..gateway.routing.router import Router
+from ..gateway.routing.router import LeaderAttempt, Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
@@ -60,11 +60,11 @@ class QuotaCommands:
         bytes_max = None if request.remove else request.bytes_max
         change = peer_pb2.ChangeQuotaRequest(prefix=request.prefix, bytes_max=bytes_max, author=author)
 
-        async def forward(leader: str, timeout_s: float) -> int:
-            reply = await self._router.request(leader, SYSTEM_GROUP, Request(change_quota=change), timeout_s)
+        async def forward(leader: LeaderAttempt) -> int:
+            reply = await leader.send(Request(change_quota=change))
             return reply.change_quota
 
-        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, partial(self._commit, change), forward)
+        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, lambda _: self._commit(change), forward)
         await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return usage_pb2.ChangeQuotaResponse(epoch=epoch)
 

@@ -10,7 +10,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupReques
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..gateway.records import unreadable
-from ..gateway.routing.router import Router
+from ..gateway.routing.router import LeaderAttempt, Router
 from ..peers.exchange import RequestLost
 
 GROUPS_AT_ONCE = 64
@@ -29,14 +29,10 @@ class BackupPeers:
 
     async def call(self, node: str, group: int, request: Request, timeout_s: float) -> Reply:
         """One attempt. Raises the errors of routing/failures.py."""
-        kind = request.WhichOneof("body") or ""
         if node == self.router.node_id:
             request.timeout_ms = max(1, int(timeout_s * 1000))
-            return await self.handlers[kind](request)
-        reply = await self.router.request(node, group, request, timeout_s)
-        if reply.WhichOneof("body") != kind:
-            raise RequestLost("the reply is of another kind")
-        return reply
+            return await self.handlers[request.WhichOneof("body") or ""](request)
+        return matching_reply(request, await self.router.request(node, group, request, timeout_s))
 
     async def ask_leader(
         self, group: int, instant: bytes, deadline: float, command: BackupCommand | None = None
@@ -50,16 +46,23 @@ class BackupPeers:
     async def send_to_leader(self, asked: BackupRequest, deadline: float) -> tuple[str, BackupReply]:
         """As `ask_leader`, for any request."""
         router, group = self.router, asked.group
-        began = router.retry_policy.clock.now()
 
-        async def ask(leader: str, _: float = 0.0) -> tuple[str, BackupReply]:
-            now = router.retry_policy.clock.now()
-            # The attempts grow, so that one of them outlasts a slow commit.
-            timeout_s = max(router.retry_policy.timeout_s(deadline), min(now - began, deadline - now))
-            reply = await self.call(leader, group, Request(backup=asked), timeout_s)
-            return leader, reply.backup
+        async def local(timeout_s: float) -> tuple[str, BackupReply]:
+            reply = await self.call(router.node_id, group, Request(backup=asked), timeout_s)
+            return router.node_id, reply.backup
 
-        return await router.call_leader(group, deadline, lambda: ask(router.node_id), ask)
+        async def remote(leader: LeaderAttempt) -> tuple[str, BackupReply]:
+            request = Request(backup=asked)
+            return leader.node_id, matching_reply(request, await leader.send(request)).backup
+
+        return await router.call_leader(group, deadline, local, remote)
+
+
+def matching_reply(request: Request, reply: Reply) -> Reply:
+    """Returns the reply. Raises RequestLost if it answers another kind of request."""
+    if reply.WhichOneof("body") != request.WhichOneof("body"):
+        raise RequestLost("the reply is of another kind")
+    return reply
 
 
 async def for_groups(groups: Iterable[int], run: Callable[[int], Coroutine[Any, Any, Answer]]) -> dict[int, Answer]:

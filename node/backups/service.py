@@ -15,6 +15,7 @@ from ..context import NodeContext
 from ..gateway.gateway import Gateway
 from ..gateway.peer_service import PeerHandler, in_task
 from ..gateway.routing.failures import UNANSWERED
+from ..gateway.routing.router import LeaderAttempt
 from ..replication.replication import Replication
 from ..statemachine.backup_commands import (
     INSTANT_BYTES,
@@ -27,7 +28,7 @@ from ..statemachine.backup_commands import (
     is_valid_slot,
 )
 from ..statemachine.levels import not_enabled
-from .calls import BackupPeers, decode_reply, for_groups, mode_in
+from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
 from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
 from .leader import BackupLeader
 from .modes import ClusterModes
@@ -123,12 +124,18 @@ class BackupService:
         if request.partition >= (partitions := self._enabled_topology().partitions):
             raise invalid(f"the cluster has the partitions 0 to {partitions - 1}, not {request.partition}")
         router, group = self._router, group_of_partition(request.partition)
+        page = InstantPageRequest(request=request.SerializeToString(), interval=interval)
 
-        async def read_from(node: str, _: float = 0.0) -> pb2.ReadInstantResponse:
+        async def read_from(node: str) -> pb2.ReadInstantResponse:
             if node == router.node_id:
                 return await self._pages.read(request, interval)
-            sent = Request(instant_page=InstantPageRequest(request=request.SerializeToString(), interval=interval))
-            reply = await self._peers.call(node, group, sent, router.retry_policy.timeout_s(deadline, unanswered=1))
+            timeout_s = router.retry_policy.timeout_s(deadline, unanswered=1)
+            reply = await self._peers.call(node, group, Request(instant_page=page), timeout_s)
+            return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
+
+        async def read_from_leader(leader: LeaderAttempt) -> pb2.ReadInstantResponse:
+            sent = Request(instant_page=page)
+            reply = matching_reply(sent, await leader.send(sent))
             return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
 
         for node in self._replicas_to_read(group):
@@ -141,7 +148,7 @@ class BackupService:
             raise journal_lost(group)
         if interval == kept.current_interval:
             raise invalid(f"interval {interval} has not ended: take a restore point first")
-        return await router.call_leader(group, deadline, lambda: read_from(router.node_id), read_from)
+        return await router.call_leader(group, deadline, lambda _: read_from(router.node_id), read_from_leader)
 
     def _replicas_to_read(self, group: int) -> list[str]:
         """Those that can be reached: this node's, then the followers, in an order that spreads groups among them."""

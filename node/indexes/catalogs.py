@@ -13,7 +13,7 @@ from ...ring.feature_levels import INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.records import unreadable
-from ..gateway.routing.router import Router
+from ..gateway.routing.router import LeaderAttempt, Router
 from ..peers.exchange import RequestLost
 from ..replication.pending import LeadershipLost, only_copy_damaged
 from ..replication.replicas import ReplicaSet
@@ -116,18 +116,13 @@ class Catalogs:
         router, request = self._router, CatalogRequest(group=group)
         request.MergeFrom(template)
 
-        async def remote(leader: str, _: float) -> CatalogReply:
-            timeout_s = router.retry_policy.timeout_s(deadline)
-            reply = await router.request(leader, group, Request(catalog=request), timeout_s, deadline, led=(group,))
+        async def remote(leader: LeaderAttempt) -> CatalogReply:
+            reply = await leader.send(Request(catalog=request))
             if not reply.HasField("catalog"):
                 raise RequestLost("the reply has no catalog")
             return reply.catalog
 
-        async def local() -> CatalogReply:
-            timeout_s = router.retry_policy.timeout_s(deadline)
-            return await router.attempt_here(group, partial(self._answer, request), timeout_s, deadline)
-
-        return await router.call_leader(group, deadline, local, remote)
+        return await router.call_leader(group, deadline, partial(self._answer, request), remote)
 
     async def serve(self, request: Request) -> Reply:
         """Answer another node."""

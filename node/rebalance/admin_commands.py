@@ -26,7 +26,7 @@ from ...ring.access import Right
 from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
-from ..gateway.routing.router import Router
+from ..gateway.routing.router import LeaderAttempt, Router
 from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
@@ -74,12 +74,12 @@ class AdminCommands:
         """
         check_change(request)
 
-        async def forward(leader: str, timeout_s: float) -> cluster_pb2.ChangeResponse:
+        async def forward(leader: LeaderAttempt) -> cluster_pb2.ChangeResponse:
             forwarded = Request(
                 change_topology=ChangeTopologyRequest(change=request.SerializeToString(), author=author)
             )
             try:
-                reply = await self._router.request(leader, SYSTEM_GROUP, forwarded, timeout_s)
+                reply = await leader.send(forwarded)
             except InvalidRequest:
                 if request.operations[0].raise_feature_level:  # release 8549a2d does not know it, and can't say why
                     await self._cluster_upgrade.next_level()
@@ -87,7 +87,7 @@ class AdminCommands:
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
         return await self._router.call_leader(
-            SYSTEM_GROUP, deadline, partial(self._execute_at_leader, request, author), forward
+            SYSTEM_GROUP, deadline, lambda _: self._execute_at_leader(request, author), forward
         )
 
     async def serve_forwarded(self, sent: Request) -> Reply:

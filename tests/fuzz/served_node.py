@@ -93,9 +93,9 @@ class LocalChanges:
     dry_run = commit
 
     async def call_leader(
-        self, _group: int, _deadline: float, local: Callable[[], Awaitable[Any]], _remote: Callable[..., Any]
+        self, _group: int, _deadline: float, local: Callable[[float], Awaitable[Any]], _remote: Callable[..., Any]
     ) -> Any:
-        return await local()
+        return await local(1.0)
 
     async def collect_with_sizes(self, topology: Topology) -> CollectedPlacements:
         return CollectedPlacements(topology)

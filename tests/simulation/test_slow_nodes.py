@@ -9,9 +9,9 @@ from simulation.world.machines import Machine
 from simulation.world.slow_nodes import SlowNode
 from support.virtual_time import pass_time
 
-from ringhold import Set
+from ringhold import ClientConfig, Set
 from ringhold.api.errors import Unavailable
-from ringhold.api.proto.ringhold.v1 import kv_pb2, usage_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, usage_pb2
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 
@@ -127,6 +127,40 @@ def test_an_administrative_change_waits_only_for_a_working_leader(fault: str) ->
             SlowNode(leader, SLOW_S)
         await call_through(cluster, gateway, usage_pb2.ChangeQuotaRequest(prefix=KEY, bytes_max=1000))
         assert [each.prefix for each in gateway.node.topology_store.topology.quotas] == [KEY]
+
+    run(scenario, 3)
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_an_administrative_change_leaves_a_leader_with_a_hung_disk(is_forwarded: bool) -> None:
+    """The followers commit the change, but the leader can't store the new topology."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await start(cluster)
+        leader = cluster.system_leader
+        other = next(each for each in cluster.machines if each is not leader)
+        leader.is_disk_hung = True
+        change = cluster_pb2.ClusterOperation(maintenance={"node": other.name, "on": True})
+        async with asyncio.timeout(ClientConfig().bulk_attempt_timeout_s):
+            await cluster.change_topology(change, through=other.name if is_forwarded else leader.name)
+
+    run(scenario, 3)
+
+
+def test_a_query_does_not_wait_for_the_hung_sync_of_its_gateway() -> None:
+    """A gateway sets no timer for its own part, so that must end before, during and after the change of leaders."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        leader = await start(cluster)
+        leader.is_disk_hung = True
+        await call_through(cluster, leader, kv_pb2.SetRequest(key=KEY, indexes=[{"name": "i", "value": b"v"}]))
+        query = kv_pb2.GetByIndexRequest(index="i", equals=b"v", with_records=True)
+        for _ in range(15):
+            async with asyncio.timeout(FAILOVER_S_MAX):
+                page = await call_through(cluster, leader, query)
+            assert [match.key for match in page.matches] == [KEY]
+            await pass_time(0.2)
+        assert not leader.node.groups.is_leader(group_of(cluster, KEY))
 
     run(scenario, 3)
 

@@ -102,11 +102,6 @@ class Attempts:
         size_bytes = 0 if self._command is None else len(self._command.operations)
         return self._policy.timeout_s(self._deadline, self._unanswered, size_bytes=size_bytes)
 
-    @property
-    def remaining_s(self) -> float:
-        """Seconds until the deadline, for operations that may take longer than one attempt at a key."""
-        return max(0.001, self._deadline - self._clock.now())
-
     async def handle_failure(self, error: Exception, *, is_hopeless: bool = False) -> None:
         """Evaluate a failed attempt and pause before the next one.
 

@@ -93,6 +93,21 @@ class FailedAttempt(msgspec.Struct, frozen=True):
     began_at: float
 
 
+class LeaderAttempt(msgspec.Struct, frozen=True):
+    """An attempt of `Router.call_leader` on another node."""
+
+    router: "Router"
+    node_id: str
+    group: int
+    timeout_s: float
+    deadline: float
+
+    async def send(self, request: Request) -> Reply:
+        """Raises as `Router.request`."""
+        group = self.group
+        return await self.router.request(self.node_id, group, request, self.timeout_s, self.deadline, led=(group,))
+
+
 class ClaimsNeeded(RingholdError):
     """A command would give a record a new entry in a unique index, so it must go on with a coordinator.
 
@@ -178,18 +193,21 @@ class Router:
         self,
         group: int,
         deadline: float,
-        local: Callable[[], Awaitable[Answer]],
-        remote: Callable[[str, float], Awaitable[Answer]],
+        local: Callable[[float], Awaitable[Answer]],
+        remote: Callable[[LeaderAttempt], Awaitable[Answer]],
     ) -> Answer:
-        """Call the leader of a group: `local` if this node is the leader, else `remote` with its id and a timeout.
+        """Call the leader of a group, and wait while it works. The call may be retried.
 
-        The call may be retried. Raises Unavailable if no leader answers in time, and the errors of the call itself.
+        If this node leads, `local` gets the time that it may take. Otherwise `remote` sends the request.
+        Raises Unavailable if no leader answers in time, and the errors of the call itself.
         """
         attempts = self._attempts(group, deadline)
         while True:
             leader = attempts.target = self.pick_target(group)
             try:
-                return await (local() if leader == self.node_id else remote(leader, attempts.remaining_s))
+                if leader == self.node_id:
+                    return await self.attempt_here(group, local, attempts.timeout_s(), deadline)
+                return await remote(LeaderAttempt(self, leader, group, attempts.timeout_s(), deadline))
             except (*UNANSWERED, Unavailable) as error:
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
 

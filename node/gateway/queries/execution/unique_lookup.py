@@ -28,6 +28,7 @@ from ....statemachine.query_spec import QuerySpec
 from ....storage.keyspace import END, Bounds, escape, leading_fields
 from ...leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
 from ...records import unreadable
+from ...routing.router import LeaderAttempt
 from ...transactions.claims import group_of_claim
 from ..planning.partitions import Reading
 from ..planning.plans import Plan, probe_of
@@ -176,7 +177,7 @@ class UniqueLookups:
             if router.groups.has_read_lease(group):
                 return await self._local_claims.find(group, lookup, until)
             local = partial(self._local_claims.find, group, lookup, until)
-            return await router.call_leader(group, until, local, partial(self._find_at, group, lookup, until))
+            return await router.call_leader(group, until, lambda _: local(), partial(self._find_at, lookup))
         except NotLeader:
             return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has lost its leader")
         except (Unavailable, Overloaded) as error:
@@ -184,10 +185,9 @@ class UniqueLookups:
         except RingholdError:  # damage, which the partitions report if it concerns the answer
             return None
 
-    async def _find_at(self, group: int, lookup: Lookup, until: float, leader: str, _: float) -> Holder | None:
+    async def _find_at(self, lookup: Lookup, leader: LeaderAttempt) -> Holder | None:
         sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
-        timeout_s = self._router.retry_policy.timeout_s(until)
-        reply = await self._router.request(leader, group, Request(lookup=sent), timeout_s, until, led=(group,))
+        reply = await leader.send(Request(lookup=sent))
         if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
             raise RequestLost("the reply has no valid result of a lookup")
         found = reply.lookup
