@@ -75,6 +75,7 @@ from .replication.replication import GroupsConfig, NodeProcess, Replication
 from .runtime.clock import Clock, wall_clock_ms
 from .runtime.events import EventLog
 from .runtime.supervisor import ErrorHandler, Supervisor
+from .scrub.comparison import ReplicaComparison
 from .scrub.scrubber import Scrubber
 from .snapshots.snapshots import Snapshots
 from .statemachine.topology import TopologyWritten
@@ -281,6 +282,7 @@ class RunningNode:
             context=context,
             replication=replication,
             claims=self.claim_audit,
+            comparison=ReplicaComparison(context=context, replication=replication, exchange=self.peering.requests),
             bytes_per_s=settings.scrub_bytes_per_s,
             wall_clock_ms=self._parts.wall_clock_ms,
         )
@@ -306,6 +308,7 @@ class RunningNode:
             "observe": in_task(self.gateway.observers.serve_observe),
             "confirm": in_task(self.gateway.observers.serve_confirm),
             "claims": at_once(self.claim_audit.lookup.serve),
+            "digest": in_task(self.scrubber.comparison.digests.serve),
             "padding": at_once(serve_padding),
             "snapshot_advice": at_once(self._snapshot_advisor.serve),
             "relay": in_task(router.relay),
@@ -465,6 +468,7 @@ class RunningNode:
         spawn("replica_gc", self.rebalancing.replica_gc.run())
         spawn("link_trial", self._link_trial.run())
         spawn("snapshot_advisor", self._snapshot_advisor.run())
+        spawn("replica_comparison", self.scrubber.comparison.run())
         self.snapshots.start()
         self._connect_to_members()
         await self._wait_for_leaders()

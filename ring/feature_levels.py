@@ -117,3 +117,5 @@ CHECKED_BATCH_IDS_LEVEL = 5
 
 CROSS_SHARD_QUERIES_LEVEL = 6
 """Leaders validate a transaction's queries across shards, and replicas recognize its parts."""
+REPLICA_COMPARISON_LEVEL = 6
+"""Every node computes the digests with which scrubs compare replicas."""

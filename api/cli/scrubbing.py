@@ -33,12 +33,13 @@ class ScrubReport:
     seconds: float = 0.0
     uncounted: int = 0
     uncompared: int = 0
+    replicas_uncompared: int = 0
     damage: list[Damage] = field(default_factory=list)
     rebuilding: Sequence[str] = ()
     error: RingholdError | None = None
 
 
-def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> ScrubReport:
+def scrub_node(options: ClientOptions, address: str, name: str, rate: int, *, rebuild: bool = False) -> ScrubReport:
     """Scrub a node and return the report, which contains the error if the scrub failed."""
     settings = options.connection()
     report, tls = ScrubReport(name or address), ClientTls.load(settings.tls or False)
@@ -50,10 +51,12 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int) -> Sc
     ):
         task = bar.add_task(report.node, total=1, read="0 B, 0 damaged")
         try:
-            request, metadata = ScrubRequest(node=name, bytes_per_s=rate), credentials(settings.read_token())
+            request = ScrubRequest(node=name, bytes_per_s=rate, rebuild=rebuild)
+            metadata = credentials(settings.read_token())
             for message in ClusterStub(channel).Scrub(request, metadata=metadata):
                 report.node, report.uncounted = message.node, message.groups_uncounted
                 report.uncompared = message.groups_uncompared
+                report.replicas_uncompared = message.replicas_uncompared
                 report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
                 report.damage += message.damage
                 report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]
@@ -75,6 +78,7 @@ def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
             "rebuilding": each.rebuilding,
             "uncounted": each.uncounted,
             "uncompared": each.uncompared,
+            "replicas_uncompared": each.replicas_uncompared,
         }
         for each in reports
     ]
@@ -104,6 +108,10 @@ def scrub_table(reports: Sequence[ScrubReport]) -> RenderableType:
         if report.uncompared:
             skipped = f"the unique indexes of {count_text(report.uncompared, 'group')} were not checked"
             notes.append(styled(f"{name}: {skipped}: a partition did not answer, or runs version 0.2.0", "yellow"))
+        if report.replicas_uncompared:
+            skipped = f"{count_text(report.replicas_uncompared, 'replica')} not fully compared"
+            reason = "replicas lag or are unavailable, or the cluster is below feature level 6"
+            notes.append(styled(f"{name}: {skipped}: {reason}", "yellow"))
     return stacked(table, *notes)
 
 

@@ -277,6 +277,25 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdDiskFailing", instance="a"}', value: 1}
 
+  - name: two nodes report the same differing replica
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_replica_differs{job="db", instance="a", partition="3", replica="b", keys="key k"}', values: 1x2}
+      - {series: 'ringhold_replica_differs{job="db", instance="b", partition="3", replica="b", keys="key k"}', values: 1x2}
+    promql_expr_test:
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdReplicasDiffer"}', value: 1}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RingholdReplicasDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, job: db, partition: "3", replica: b, keys: key k}
+            exp_annotations:
+              summary: Partition 3 differs on b in key k.
+              runbook: docs/operate/troubleshoot.md#replicas-differ
+
   - name: a node needs attention
     interval: 1m
     input_series:

@@ -201,6 +201,13 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget."
           runbook: docs/operate/troubleshoot.md#high-memory-usage
 
+      - alert: RingholdReplicasDiffer
+        expr: max by (namespace, job, partition, replica, keys) (ringhold_replica_differs) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Partition {{ $labels.partition }} differs on {{ $labels.replica }} in {{ $labels.keys }}."
+          runbook: docs/operate/troubleshoot.md#replicas-differ
+
       - alert: RingholdDataDamaged
         expr: increase(ringhold_scrub_damage_total[1d]) > 0
         labels: {severity: warning}

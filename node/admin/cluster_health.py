@@ -22,6 +22,7 @@ from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partiti
 from ..backups.last_backup import reported_points
 from ..raft.configuration import is_quorum
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
+from ..scrub.differences import difference_text
 from .copy_status import encode_copy, reported_copies, stall_text
 from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
@@ -208,6 +209,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from healing_problems(report)
     yield from move_problems(report)
     yield from transaction_problems(report)
+    yield from difference_problems(report)
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
     yield from restore_problems(report)
@@ -383,6 +385,13 @@ def transaction_problems(report: ClusterReport) -> Iterator[Problem]:
         keep = "1 part of a transaction keeps" if count == 1 else f"{count} parts of transactions keep"
         waits = f"the oldest, in partition {oldest.oldest_partition}, waits for partition {oldest.oldest_home}"
         yield DEGRADED, "TRANSACTIONS_STUCK", f"{keep} keys locked: {waits}"
+
+
+def difference_problems(report: ClusterReport) -> Iterator[Problem]:
+    differences = [difference for each in report.descriptions.values() for difference in each.scrub.differences]
+    distinct = sorted({(each.partition, difference_text(each)) for each in differences})
+    if distinct:
+        yield DEGRADED, "REPLICAS_DIFFER", listed([f"partition {partition}: {text}" for partition, text in distinct])
 
 
 def duplicate_problems(report: ClusterReport) -> Iterator[Problem]:

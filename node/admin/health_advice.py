@@ -23,6 +23,7 @@ HEALTH_ADVICE = {
     "LINK_SLOW": "Give the node more bandwidth, or decommission it.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
+    "REPLICAS_DIFFER": "Check the records, then run `ringhold scrub --node NAME --rebuild` for the wrong node.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
     "RESTORE_UNFINISHED": "Unless it still runs, repeat `ringhold backup restore` with `--resume`.",
     "FROZEN": "Unless another cluster has taken its place, run `ringhold backup unfreeze`.",

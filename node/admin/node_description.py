@@ -93,6 +93,7 @@ def describe_node(
             damage_found=scrubber.damage_found,
             is_running=scrubber.is_request_running,
             indexes_with_duplicates=scrubber.claims.indexes_with_duplicates,
+            differences=[each.public_report(topology_store) for each in scrubber.comparison.differences],
         ),
         unreachable_peers=[
             UnreachablePeer(node_id=node_id, address=peer.address, error=peer.error)

@@ -27,7 +27,7 @@ class ScrubReports:
         if request.node not in ("", self._node_name):
             message = f"this node is {self._node_name}; send the request to {request.node}"
             raise InvalidRequest(Reason.OTHER_NODE, message, {"node": self._node_name})
-        async with aclosing(self._scrubber.scrub(request.bytes_per_s)) as reports:
+        async with aclosing(self._scrubber.scrub(request.bytes_per_s, rebuilds=request.rebuild)) as reports:
             async for scrub_pass in reports:
                 yield self._progress(scrub_pass)
 
@@ -46,6 +46,7 @@ class ScrubReports:
             unhealthy=encode_unhealthy_replicas(self._unhealthy()) if scrub_pass.is_done else (),
             groups_uncounted=scrub_pass.groups_uncounted,
             groups_uncompared=scrub_pass.groups_uncompared,
+            replicas_uncompared=scrub_pass.replicas_uncompared,
         )
 
 

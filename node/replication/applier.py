@@ -1,9 +1,9 @@
 """Applies the committed entries of all groups, in slices that do not block the event loop (P8)."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
@@ -21,6 +21,9 @@ from ..storage.engine import Engine, WriteBatch
 from .pending import PendingCommand
 from .raft_storage import delete_compacted
 from .tallies import Tallies
+
+EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
+"""Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +103,7 @@ class Applier:
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
         self.tallies = Tallies(engine, self.state_machines)
+        self.entry_observers: dict[int, list[EntryObserver]] = {}
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
         self.may_divide_ranges = False
@@ -163,7 +167,7 @@ class Applier:
             return False
         return sum(len(each.committed.entry.encoded) for each in backlog) >= self.config.backlog_bytes_max
 
-    def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:
+    def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:  # noqa: C901 - splitting it would add a call to every entry
         """Stage what the entries change: rows, index entries, outcomes and states, for one atomic write (P4).
 
         If a row is damaged or a command unknown, none of the group's entries in this slice take effect, and no later
@@ -191,6 +195,8 @@ class Applier:
             staged.is_awaited = bool(committed.pending)
             try:
                 outcomes = state_machine.apply(committed.entry.index, committed.entry.content, staged)
+                if group in self.entry_observers:
+                    self._notify_observers(group, staged)
                 if staged.changed_by:
                     note_changes(committed.pending, staged.changed_by)
                 if outcomes is None:
@@ -208,6 +214,10 @@ class Applier:
         if not failures:
             return applied, []
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
+
+    def _notify_observers(self, group: int, staged: StagedBatch) -> None:
+        for observe in self.entry_observers[group]:
+            observe(staged.changes)
 
     def _staged(self, batch: WriteBatch) -> StagedBatch:
         """A batch that ends wherever the feature level allows it to."""

@@ -33,7 +33,7 @@ from ..runtime.histogram import Histogram
 from ..runtime.slices import Slice
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..storage.engine import Engine
-from .applier import Applier, ApplierConfig
+from .applier import Applier, ApplierConfig, EntryObserver
 from .command_latency import CommandLatency
 from .disk_health import DiskHealth
 from .events import (
@@ -295,6 +295,10 @@ class Replication:
     @property
     def tallies(self) -> Tallies:
         return self._applier.tallies
+
+    @property
+    def entry_observers(self) -> dict[int, list[EntryObserver]]:
+        return self._applier.entry_observers
 
     @property
     def leaderless_replicas(self) -> int:

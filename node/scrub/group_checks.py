@@ -48,7 +48,11 @@ def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced
     """None at the end of the current kind."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
-        rows = view.scan(*sweep.unchecked(view), limit=rows_max, bytes_max=PORTION_BYTES_MAX)
+        start, end = sweep.unchecked(view)
+        rows = view.scan(start, end, limit=rows_max, bytes_max=PORTION_BYTES_MAX)
+        size = size_of(rows)
+        if kind is Kind.ROW and not sweep.is_search and checking.observe_records is not None:
+            checking.observe_records(start, rows, size)
         if not rows:
             return None
         catalog = readable_catalog(view, sweep.group) if kind is Kind.ROW else None
@@ -63,7 +67,7 @@ def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced
     else:
         findings = yield from check_contents(kind, rows)
     sweep.checked_until = rows[-1][0] + b"\x00"
-    return ScrubStep(len(rows), size_of(rows), findings)
+    return ScrubStep(len(rows), size, findings)
 
 
 def check_entry_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:

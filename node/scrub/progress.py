@@ -11,6 +11,7 @@ import msgspec
 
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.keyspace import Bounds, node_key
+from .differences import Difference
 
 SCRUB_KEY = node_key("scrub")
 
@@ -67,6 +68,9 @@ class ScrubPass:
     groups_uncounted: int = 0
     """Only a pass that 0.4.0 has begun can have any."""
     groups_uncompared: int = 0
+    replicas_uncompared: int = 0
+    rebuilds: bool = False
+    """Whether an operator wants the replicas rebuilt that differ from others."""
     damage_found: int = 0
     unreported_damage: list[Damage] = field(default_factory=list)
     seconds: float = 0.0
@@ -93,6 +97,7 @@ class ScrubRecord:
     has_completed: bool = False
     background: ScrubPass = field(default_factory=ScrubPass)
     duplicates: tuple[bytes, ...] = ()
+    differences: tuple[Difference, ...] = ()
 
     def age_s(self, wall_clock_ms: int) -> float:
         """Only the wall clock knows how long the node was down. If it was set back, the stored age still counts."""

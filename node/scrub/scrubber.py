@@ -7,7 +7,7 @@ continues at its position afterwards, as it does after a restart.
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Protocol
@@ -29,11 +29,13 @@ from ..storage.checksums import Damaged
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import SWEEP_KEY
 from ..storage.replica_records import GONE, HEALTHY
+from .comparison import GroupComparison, ReplicaComparison
+from .differences import difference_text
 from .group_checks import check_group, portion_rows
 from .live_sweep import LiveSweep
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, ScrubPass, ScrubRecord, Stage
-from .steps import Checking, DamagedPart, ScrubFinding, ScrubStep
+from .steps import LOOP_SHARE, Checking, DamagedPart, ScrubFinding, ScrubStep
 
 FIRST_PASS_DELAY_S = 60.0
 """The time from the start of the process to the first scrub in the background."""
@@ -59,9 +61,6 @@ BYTES_PER_WORKED_S = 16 * MIB
 """In the background, a slice counts at least by its time. At the default rate a scrub so takes a sixteenth of the event
 loop. Otherwise it could take all of it where each lookup waits for the disk."""
 
-LOOP_SHARE = 1 / 3
-"""The most of the event loop's time that a requested scrub takes while clients write."""
-
 WORKED_S_MAX = 1.0
 """If a slice has taken longer, the machine was suspended."""
 
@@ -75,6 +74,7 @@ DAMAGE_REPORTED_MAX = 100
 """Damaged records of one scrub that are reported one by one. Further ones are only counted."""
 
 REWRITTEN = "rewritten from memory"
+DIFFERENCE_KEPT = "kept: check the records, then scrub the wrong node with --rebuild"
 
 CLAIM_ACTIONS = {
     DamagedPart.CLAIM: "the claim is restored",
@@ -129,6 +129,7 @@ class Scrubber:
         context: NodeContext,
         replication: Replication,
         claims: ClaimChecks,
+        comparison: ReplicaComparison,
         bytes_per_s: int,
         wall_clock_ms: Callable[[], int],
     ) -> None:
@@ -137,6 +138,7 @@ class Scrubber:
         self.damage_found = 0
         """Damaged records that were found since the process started."""
         self.claims = claims
+        self.comparison = comparison
         self._engine = context.engine
         self._replica_set = replication.replica_set
         self._latency = replication.command_latency
@@ -151,6 +153,7 @@ class Scrubber:
         self._store = context.topology_store
         self._clock = context.clock
         self._log = context.log
+        self._warn = context.warn
         self._bytes_per_s = bytes_per_s
         self._wall_clock_ms = wall_clock_ms
         stored = self._load()
@@ -158,6 +161,8 @@ class Scrubber:
         self._has_completed = stored.has_completed
         self._background = stored.background
         self._duplicates_to_recall = stored.duplicates
+        for difference in stored.differences:
+            comparison.track(difference)
         self._saved_at = context.clock.now()
         self._requested: ScrubPass | None = None
         self._is_free = asyncio.Event()
@@ -197,6 +202,7 @@ class Scrubber:
             has_completed=self._has_completed,
             background=replace(self._background, unreported_damage=[]),  # the log has it
             duplicates=tuple(self.claims.duplicates[:DUPLICATES_SAVED_MAX]),
+            differences=tuple(self.comparison.differences),
         )
         self._engine.write(WriteBatch({SCRUB_KEY: record.encode(), SWEEP_KEY: self._background_sweep.encode()}))
         self._saved_at = self._clock.now()
@@ -245,7 +251,7 @@ class Scrubber:
         while not (self._latency.is_baseline(self._clock.now()) or self._requested or self._is_closed):
             await self._clock.sleep(SNAPSHOT_POLL_S)
 
-    async def scrub(self, bytes_per_s: int) -> AsyncGenerator[ScrubPass, None]:
+    async def scrub(self, bytes_per_s: int, *, rebuilds: bool = False) -> AsyncGenerator[ScrubPass, None]:
         """Read all data once. Yields the progress periodically and at the end.
 
         The caller takes the damage out of `unreported_damage`. Raises Conflict if another requested scrub is running,
@@ -253,7 +259,7 @@ class Scrubber:
         """
         if self._requested is not None:
             raise Conflict(Reason.SCRUB_RUNNING, "a scrub of this node is already running")
-        scrub_pass = self._requested = ScrubPass(groups_total=len(self._replica_set.records))
+        scrub_pass = self._requested = ScrubPass(groups_total=len(self._replica_set.records), rebuilds=rebuilds)
         self._is_free.clear()
         try:
             reported_at = self._clock.now()
@@ -280,7 +286,7 @@ class Scrubber:
                 resumed_at = self._clock.now()
                 async for step in steps:
                     # A slice of claims waits for other nodes, which takes no time of the loop.
-                    is_timed = scrub_pass.position.stage != Stage.CLAIMS
+                    is_timed = scrub_pass.position.stage != Stage.CLAIMS and not step.has_waited
                     worked_s = self._clock.now() - resumed_at if is_timed else 0.0
                     if group is not None and step.rest is not None:
                         scrub_pass.position = scrub_pass.position._replace(rest=step.rest)
@@ -311,12 +317,16 @@ class Scrubber:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""
         checking = Checking(self._engine.snapshot, self._clock.now)
         for check, record in self._local_checks(checking, scrub_pass, group, rows_max):
-            with closing(check):
+            with closing(check), self._comparing(scrub_pass, group if record is not None else None) as compared:
+                checking.observe_records = None if compared is None else compared.add
                 while (step := checking.next_step(check)) is not None and self._has_rows_of(group, record):
                     for finding in step.findings:
                         if self._has_rows_of(group, record):
                             self._handle_finding(scrub_pass, group, finding)
                     yield step
+                    if compared is not None and compared.is_due:
+                        await self._compare_range(scrub_pass, compared)
+                        yield ScrubStep(0, 0, has_waited=True)
         if group is None or group == SYSTEM_GROUP or self._replica_set.records[group].status != HEALTHY:
             return
         scrub_pass.enter(group, Stage.CLAIMS)
@@ -329,6 +339,29 @@ class Scrubber:
                     yield step
         except RingholdError:
             scrub_pass.groups_uncompared += 1
+
+    @contextmanager
+    def _comparing(self, scrub_pass: ScrubPass, group: int | None) -> Iterator[GroupComparison | None]:
+        """The comparison that accompanies the check of a healthy replica's rows, if it has peers."""
+        if group is None or not self.comparison.peers(group):
+            yield None
+            return
+        with self.comparison.digests.following(group) as digest:
+            compared = GroupComparison(self.comparison, digest, is_requested=scrub_pass is self._requested)
+            yield compared
+        scrub_pass.replicas_uncompared += compared.has_gaps
+
+    async def _compare_range(self, scrub_pass: ScrubPass, compared: GroupComparison) -> None:
+        """The node's `damage_found` does not count a difference, because it says nothing about the disk."""
+        difference = await compared.compare()
+        if difference is None:
+            return
+        report = difference.report(self._store)
+        self._warn("replicas_differ", partition=report.partition, keys=report.keys, nodes=",".join(report.nodes))
+        self.comparison.track(difference)
+        self.save()
+        action = await self.comparison.rebuild(difference) if scrub_pass.rebuilds else DIFFERENCE_KEPT
+        self._report(scrub_pass, Damage(difference.group, difference_text(report), action))
 
     async def _end(self, scrub_pass: ScrubPass) -> None:
         scrub_pass.is_done = True
@@ -345,6 +378,7 @@ class Scrubber:
             damage_found=scrub_pass.damage_found,
             groups_uncounted=scrub_pass.groups_uncounted,
             groups_uncompared=scrub_pass.groups_uncompared,
+            replicas_uncompared=scrub_pass.replicas_uncompared,
         )
 
     def _local_checks(

@@ -16,6 +16,9 @@ from ..storage.keyspace import Bounds
 
 KEY_BYTES_SHOWN_MAX = 64
 
+LOOP_SHARE = 1 / 3
+"""The most of the event loop's time that a requested scrub takes while clients write."""
+
 Content = TypeVar("Content")
 OpenView: TypeAlias = Callable[[], EngineView]
 Now: TypeAlias = Callable[[], float]
@@ -47,12 +50,14 @@ class ScrubStep(NamedTuple):
     """The result of one slice.
 
     `rest` is what is left of the slice's range, and lets a later check continue. It is None if that has not changed.
+    A slice that `has_waited` for other nodes took little of the event loop's time.
     """
 
     records: int
     bytes: int
     findings: Sequence[ScrubFinding] = ()
     rest: Bounds | None = None
+    has_waited: bool = False
 
 
 @dataclass(slots=True)
@@ -61,6 +66,8 @@ class Checking:
 
     open_view: OpenView
     now: Now
+    observe_records: Callable[[bytes, Sequence[Row], int], None] | None = None
+    """Gets the start, the rows and the size of each portion of records as it is read, and an empty one at the end."""
     _step: ScrubStep | None = None
 
     def report(self, step: ScrubStep) -> int:

@@ -5,6 +5,7 @@ import sqlite3
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold,
 
 from ringhold.api.client import Client
 from ringhold.node.storage import keyspace
+from ringhold.node.storage.checksums import add_checksum, verify_checksum
 
 pytestmark = pytest.mark.long
 
@@ -58,6 +60,43 @@ def test_damaged_records_are_served_by_other_nodes(three: Sequence[NodeProcess])
     assert ended.returncode == (1 if reports["node-1"]["damage"] else 0)
     with Client([node.grpc for node in three]) as client:
         assert {client.get(key).value for key in KEYS} == {b"v" * 100}
+
+
+def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
+    """A wrong value with a valid checksum is reported everywhere until the manual's command is run. Engines differ."""
+    pytest.importorskip("rocksdict")
+    nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
+    for node, engine in zip(nodes, ("rocksdb", "sqlite", "sqlite"), strict=True):
+        node.arguments = [*node.arguments, "--engine", engine]
+    wrong, endpoints = nodes[1], ("--endpoints", nodes[0].grpc)
+    manual = (Path(__file__).parents[2] / "docs/operate/troubleshoot.md").read_text()
+    (rebuild,) = [line.split()[1:] for line in manual.splitlines() if line.endswith(" --rebuild") and "scrub" in line]
+    stored = {key.encode(): b"v" * 100 for key in KEYS}
+    with running_nodes(nodes):
+        fill(nodes)
+        wait_until(lambda: replicas_have(wrong.grpc, stored), "node-2 has applied all writes")
+        assert wrong.terminate() == 0
+        with closing(sqlite3.connect(next(wrong.data_dir.rglob("rows.sqlite")), isolation_level=None)) as database:
+            key = keyspace.row_key(1, b"key:7")
+            (row,) = database.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
+            changed = add_checksum(verify_checksum(row)[:-1] + b"w")
+            database.execute("UPDATE rows SET value = ? WHERE key = ?", (changed, key))
+        wrong.start()
+        wrong.wait_until_ready()
+        wait_until(lambda: run_ringhold("health", *endpoints).returncode == 0, "all nodes are connected")
+        for command in ("scrub", "--all"), ("health",):
+            ended = run_ringhold(*command, *endpoints)
+            assert ended.returncode != 0
+            assert "partition 0: node-2 differs from the majority in key 'key:7'" in " ".join(ended.stdout.split())
+        series = """ringhold_replica_differs{partition="0",replica="node-2",keys="key 'key:7'"} 1.0"""
+        assert series in metrics_of(wrong)
+        assert run_ringhold("scrub", "--all", "--rebuild", *endpoints).returncode == 2
+        assert "rebuilding from another replica" in " ".join(run_ringhold(*rebuild, *endpoints).stdout.split())
+        wait_until(lambda: all(series not in metrics_of(node) for node in nodes), "the report has ended")
+        wait_until(lambda: run_ringhold("health", *endpoints).returncode == 0, "the cluster is healthy")
+        reports = json.loads(run_ringhold("scrub", "--all", "-o", "json", *endpoints).stdout)["nodes"]
+        assert [(each["damage"], each["replicas_uncompared"]) for each in reports] == [([], 0)] * 3
+        assert replicas_have(wrong.grpc, stored)
 
 
 def test_a_scrub_reports_damage_of_a_single_node(tmp_path: Path) -> None:

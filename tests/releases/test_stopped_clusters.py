@@ -91,6 +91,7 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(version, 
             for command in (["scrub", "--all"], ["cluster", "upgrade"]):
                 done = run_ringhold(*command, "--endpoints", nodes[0].grpc, "--token-file", str(token))
                 assert done.returncode == 0, done.stdout + done.stderr
+                assert level < FEATURE_LEVEL or "not fully compared" not in done.stdout
 
 
 @pytest.mark.long

@@ -18,17 +18,23 @@ def scrub_nodes(
     node: Annotated[str | None, option("--node NAME", "Node to scrub. Default: the first endpoint.")] = None,
     all_nodes: Annotated[bool, option("--all", "Scrub all nodes, one after another.")] = False,
     rate: Annotated[int, option("--rate BYTES", "Maximum bytes to read per second. 0: unlimited.", min=0)] = 0,
+    rebuild: Annotated[
+        bool, option("--rebuild", "Rebuild the replicas of `--node` that differ, unless they are in the majority.")
+    ] = False,
 ) -> None:
-    """Read all stored data and repair what is damaged.
+    """Read all stored data, compare replicas, and repair what is damaged.
 
-    Damaged data is repaired in place or rebuilt from other replicas. The exit code is 1 if damage was found. Ctrl-C
-    stops the scrub.
+    Damaged data is repaired in place or rebuilt from other replicas. Differences between replicas are only reported.
+    The exit code is 1 if either was found. Ctrl-C stops the scrub.
     """
     from ..scrubbing import scrub_node, scrub_view
 
     if node and all_nodes:
         raise UsageError("--node and --all can't be combined")
-    reports = [scrub_node(options, address, name, rate) for address, name in scrub_targets(options, node, all_nodes)]
+    if rebuild and not node:
+        raise UsageError("--rebuild needs --node, with the name of the node whose records are wrong")
+    targets = scrub_targets(options, node, all_nodes)
+    reports = [scrub_node(options, address, name, rate, rebuild=rebuild) for address, name in targets]
     answered = [report for report in reports if report.error is None]
     if answered:
         options.show(scrub_view(answered))

@@ -345,6 +345,10 @@ class NodeCollector:
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
         age = "Time since the last complete scrub, or since the node's first start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
+        differences = described.scrub.differences
+        suspects = {(str(each.partition), node, each.keys): 1 for each in differences for node in each.nodes}
+        differs = "1 while the node `replica` has other records than the partition's other replicas."
+        yield gauge("ringhold_replica_differs", differs, suspects, labels=["partition", "replica", "keys"])
 
     def _backups(self, described: DescribeReply) -> Iterable[Family]:
         """A time, from which Prometheus computes the age, because a node does not rely on its wall clock (P7)."""

@@ -8,6 +8,7 @@ swarm.py selects the features, and activities.py contains their clients and chec
 
 import asyncio
 import random
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from dataclasses import replace
@@ -141,6 +142,18 @@ class MixedRun(MixedCluster):
         await self.simulator._wait_until_applied()
         for activity in self.activities.values():
             self.report(activity.check())
+        self.report(false_alarms(self.simulator.trace.lines))
+
+
+def false_alarms(trace: list[str]) -> list[str]:
+    """The differences that scrubs have reported, except on a node from which the nemesis had deleted records."""
+    excused, alarms = set(), []
+    for line in trace:
+        if deleted := re.search(r" rows deleted: (\S+), \d+ of ROW", line):
+            excused.add(deleted[1])
+        elif " replicas_differ " in line and excused.isdisjoint(line.rpartition(" nodes=")[2].split(",")):
+            alarms.append(f"a scrub says: {line}")
+    return alarms
 
 
 MixedScript: TypeAlias = Callable[[MixedRun], Awaitable[None]]

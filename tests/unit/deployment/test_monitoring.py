@@ -10,6 +10,7 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.node.scrub.differences import Difference
 from ringhold.node.server.metrics.copy_metrics import copy_metrics
 from ringhold.node.snapshots.installation import HoldReason
 
@@ -64,6 +65,7 @@ async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     """Also the reasons that they select. A query with a wrong name returns nothing, and its alert never fires."""
     async with cluster(2) as made:
         await limit(made.node(0), b"a/", 1)  # the series of a quota begin with it
+        made.node(0).scrubber.comparison.track(Difference(1, b"a", b"a", ("id-1",), is_minority=True))
         series = await samples_of(made.machines[0])
     queries = " ".join([*(rule["expr"] for rule in rules()), *(query for _, query in panel_queries())])
     queries += (ROOT / RUNBOOK).read_text()

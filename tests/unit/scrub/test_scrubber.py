@@ -27,6 +27,7 @@ from ringhold.node.replication.log_summary import load_summary
 from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.scrub import group_checks, node_checks
+from ringhold.node.scrub.comparison import ReplicaComparison
 from ringhold.node.scrub.node_checks import is_damaged
 from ringhold.node.scrub.progress import Damage, ScrubPass
 from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Scrubber
@@ -64,12 +65,18 @@ def scrubber(
     logged: list[str] = []
     store = store or TopologyStore(node_id="n1", engine=MemoryEngine(), publish=ignore)
     context = SimpleNamespace(
-        engine=engine, topology_store=store, clock=LoopClock(), log=lambda event, /, **_: logged.append(event)
+        engine=engine,
+        topology_store=store,
+        clock=LoopClock(),
+        log=lambda event, /, **_: logged.append(event),
+        warn=ignore,
+        settings=SimpleNamespace(timeout_factor=1.0),
     )
     scrubs = Scrubber(
         context=context,
         replication=replication,
         claims=NoUniqueIndexes(),
+        comparison=ReplicaComparison(context=context, replication=replication, exchange=None),  # below its level
         bytes_per_s=bytes_per_s,
         wall_clock_ms=lambda: int(1000 * LoopClock().now()),
     )

@@ -460,15 +460,17 @@ class NodeLoad(_message.Message):
     def __init__(self, name: _Optional[str] = ..., host: _Optional[str] = ..., zone: _Optional[str] = ..., replicas_before: _Optional[int] = ..., replicas_after: _Optional[int] = ..., leaders_before: _Optional[int] = ..., leaders_after: _Optional[int] = ..., bytes_before: _Optional[int] = ..., bytes_after: _Optional[int] = ...) -> None: ...
 
 class ScrubRequest(_message.Message):
-    __slots__ = ("node", "bytes_per_s")
+    __slots__ = ("node", "bytes_per_s", "rebuild")
     NODE_FIELD_NUMBER: _ClassVar[int]
     BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    REBUILD_FIELD_NUMBER: _ClassVar[int]
     node: str
     bytes_per_s: int
-    def __init__(self, node: _Optional[str] = ..., bytes_per_s: _Optional[int] = ...) -> None: ...
+    rebuild: bool
+    def __init__(self, node: _Optional[str] = ..., bytes_per_s: _Optional[int] = ..., rebuild: bool = ...) -> None: ...
 
 class ScrubProgress(_message.Message):
-    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "groups", "groups_in_all", "uncounted")
+    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "replicas_uncompared", "groups", "groups_in_all", "uncounted")
     NODE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_DONE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -480,6 +482,7 @@ class ScrubProgress(_message.Message):
     UNHEALTHY_FIELD_NUMBER: _ClassVar[int]
     GROUPS_UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
     GROUPS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_IN_ALL_FIELD_NUMBER: _ClassVar[int]
     UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
@@ -494,10 +497,11 @@ class ScrubProgress(_message.Message):
     unhealthy: _containers.RepeatedCompositeFieldContainer[UnhealthyReplica]
     groups_uncounted: int
     groups_uncompared: int
+    replicas_uncompared: int
     groups: int
     groups_in_all: int
     uncounted: int
-    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class Damage(_message.Message):
     __slots__ = ("partition", "is_node_record", "description", "action", "is_of_node", "what", "done")

@@ -83,8 +83,8 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Scrub(self, request, context):
-        """Scrub reads everything that the called node has stored and verifies the checksums. Damaged replicas are rebuilt. A
-        node runs one scrub at a time, and cancels it if the call is cancelled.
+        """Scrub reads everything that the called node has stored, verifies the checksums, and compares the records with other
+        replicas. Damaged replicas are rebuilt. A node runs one scrub at a time, and cancels it if the call is cancelled.
         buf:lint:ignore RPC_RESPONSE_STANDARD_NAME
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -1,0 +1,277 @@
+"""Compares this node's replicas with their peers, finds the records that differ, and tracks them until they agree.
+
+Nothing is repaired without an operator, because the majority can be wrong.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Request
+from ...ring.feature_levels import REPLICA_COMPARISON_LEVEL
+from ...ring.topology import SYSTEM_GROUP
+from ..context import NodeContext
+from ..peers.exchange import Exchange, RequestLost, RequestNotSent
+from ..replication.replication import Replication
+from ..storage.engine import Row
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, row_key
+from .differences import Difference
+from .digests import LocalDigests, NotCompared, RangeDigest, is_single_key
+
+REQUEST_S_MAX = 15.0
+"""Covers a peer's lag, and reading a range at the pacer's lowest rate."""
+
+FAILURES_MAX = 3
+"""After this many consecutive ranges without an answer, a scrub stops comparing the partition."""
+
+GROUP_DIFFERENCES_MAX = 4
+"""After this many, too: finding a range's ends takes dozens of requests, and the remedy is the same."""
+
+DIFFERENCES_MAX = 64
+"""How many differences a node tracks. Further ones appear only in the scrub's output and in the log."""
+
+RECHECK_S = 5.0
+
+
+class Round(NamedTuple):
+    """The result of comparing one range. A range that is too large for one request counts as differing."""
+
+    answered: frozenset[str]
+    differing: frozenset[str]
+    middle_key: bytes
+
+
+class ReplicaComparison:
+    """The comparisons of one node. Methods that ask peers raise NotCompared."""
+
+    def __init__(self, *, context: NodeContext, replication: Replication, exchange: Exchange) -> None:
+        self._node_id = replication.groups.node_id
+        self._replica_set = replication.replica_set
+        self._store = context.topology_store
+        self._clock = context.clock
+        self._exchange = exchange
+        factor = context.settings.timeout_factor
+        self._request_s_max = REQUEST_S_MAX * factor
+        self.digests = LocalDigests(replication=replication, clock=context.clock, timeout_factor=factor)
+        self.differences: list[Difference] = []
+        self._has_differences = asyncio.Event()
+
+    def peers(self, group: int) -> list[str]:
+        """The partition's other voters, beginning with the next one, so that the scrubs of all voters form a ring."""
+        replica = self._replica_set.replicas.get(group)
+        if replica is None or group == SYSTEM_GROUP:
+            return []
+        others = set(replica.configuration.voting_nodes) - {self._node_id}
+        return sorted(others, key=lambda peer: (peer < self._node_id, peer))
+
+    async def ask(self, peer: str, own: RangeDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
+        """Whether a peer has the same records as a sealed digest, and its reply."""
+        topology = self._store.current
+        if topology is None or topology.feature_level < REPLICA_COMPARISON_LEVEL:
+            raise NotCompared("the feature level is too low")
+        index = await self.digests.wait_for(own, 0)
+        start, end = own.bounds
+        request = DigestRequest(group=own.group, start=start, end=end, index_min=index, is_requested=is_requested)
+        try:
+            reply = await self._exchange.request(peer, Request(digest=request), self._request_s_max)
+        except (RequestNotSent, RequestLost) as error:
+            raise NotCompared(str(error)) from error
+        if not reply.HasField("digest") or reply.digest.index < index:
+            raise NotCompared(reply.failure.message)
+        theirs = reply.digest
+        if not theirs.HasField("digest"):
+            return False, theirs
+        if theirs.digest == own.by_index[index]:  # the usual case, in which this replica need not catch up
+            return True, theirs
+        await self.digests.wait_for(own, theirs.index)
+        return theirs.digest == own.by_index[theirs.index], theirs
+
+    async def _compare(self, group: int, bounds: Bounds, peers: frozenset[str]) -> Round:
+        with self.digests.following(group) as own:
+            await self.digests.read(own, bounds, is_requested=False)
+            if own.bounds != bounds:
+                return Round(peers, peers, own.middle_key)
+            answered, differing = set(), set()
+            largest = own.rows, own.middle_key
+            for peer in sorted(peers):
+                with suppress(NotCompared):  # the caller decides whether it needs every peer
+                    is_equal, theirs = await self.ask(peer, own, is_requested=False)
+                    answered.add(peer)
+                    largest = max(largest, (theirs.rows, theirs.middle_key))
+                    if not is_equal:
+                        differing.add(peer)
+        return Round(frozenset(answered), frozenset(differing), largest[1])
+
+    async def _compare_with_all(self, group: int, bounds: Bounds, peers: frozenset[str]) -> Round:
+        compared = await self._compare(group, bounds, peers)
+        if compared.answered != peers:
+            raise NotCompared("another replica is unavailable")
+        return compared
+
+    async def find_difference(self, group: int, bounds: Bounds, needed: frozenset[str]) -> Difference | None:
+        """Read a range again on all voters, of which `needed` must answer. None if they agree."""
+        voters = frozenset(self.peers(group))
+        peers = (await self._compare(group, bounds, voters)).answered
+        if not needed <= peers:
+            raise NotCompared("another replica is unavailable")
+        first = await self._bisect(group, bounds, peers, frozenset(), reverse=False)
+        if first is None:
+            return None
+        first_key, differing = first
+        last = await self._bisect(group, Bounds(first_key, bounds.end), differing, differing, reverse=True)
+        if last is None:
+            return None  # the record has been deleted meanwhile
+        nodes, is_minority = self._suspects(peers, differing, len(voters) + 1)
+        return Difference(group, first_key[PREFIX_BYTES:], last[0][PREFIX_BYTES:], nodes, is_minority)
+
+    async def _bisect(
+        self, group: int, bounds: Bounds, peers: frozenset[str], wanted: frozenset[str], *, reverse: bool
+    ) -> tuple[bytes, frozenset[str]] | None:
+        """The first stored key at which any of `peers` and all of `wanted` differ, with those that do."""
+        ranges = [bounds]
+        while ranges:
+            bounds = ranges.pop()
+            _, differing, middle = await self._compare_with_all(group, bounds, peers)
+            if not differing or not wanted <= differing:
+                continue
+            if is_single_key(bounds):
+                return bounds.start, differing
+            if not bounds.start <= middle < bounds.end:
+                raise NotCompared("the range has no record to divide it at")
+            after = middle + b"\x00"
+            parts = [Bounds(bounds.start, middle), Bounds(middle, after), Bounds(after, bounds.end)]
+            ranges += sorted((part for part in parts if part.start < part.end), reverse=not reverse)
+        return None
+
+    def _suspects(self, peers: frozenset[str], differing: frozenset[str], voters: int) -> tuple[tuple[str, ...], bool]:
+        """The `nodes` and `is_minority` of a difference."""
+        agreeing = (peers - differing) | {self._node_id}
+        for side, other_side in (agreeing, differing), (differing, agreeing):
+            if 2 * len(other_side) > voters:
+                return tuple(sorted(side)), True
+        return tuple(sorted(agreeing | differing)), False
+
+    async def rebuild(self, difference: Difference) -> str:
+        """Rebuild the local replica from its leader if it is a suspect, and if that is safe. Returns what was done."""
+        group = difference.group
+        if self._node_id not in difference.nodes:
+            return "kept: this node is in the majority"
+        # Of two nodes that do this at once, at least one gets no answer. So the last copy is never given up.
+        self.digests.withheld.add(group)
+        try:
+            await self._compare_with_all(group, first_record(difference), frozenset(self.peers(group)))
+        except NotCompared as reason:
+            return f"kept: {reason}"
+        finally:
+            self.digests.withheld.remove(group)
+        leader = self._replica_set.leader(group)
+        if difference.is_minority and leader != self._node_id and leader in difference.nodes:
+            return f"kept: first rebuild the leader, {self._store.node_name(leader)}"
+        if not self._replica_set.rebuild_from_peers(group, "an operator rebuilds it, because it differs from others"):
+            return "kept: there is no other copy"
+        return "rebuilding from another replica"
+
+    def track(self, difference: Difference) -> None:
+        """Report a difference until `run` finds it gone. It replaces earlier findings of the same records."""
+        others = [each for each in self.differences if not each.overlaps(difference)]
+        in_group = sum(each.group == difference.group for each in others)
+        if len(others) < DIFFERENCES_MAX and in_group < GROUP_DIFFERENCES_MAX:
+            self.differences = sorted([*others, difference])
+            self._has_differences.set()
+
+    async def run(self) -> None:
+        """Check the tracked differences periodically, until cancelled."""
+        while True:
+            await self._has_differences.wait()
+            await self._clock.sleep(RECHECK_S)
+            for difference in self.differences:
+                with suppress(NotCompared):  # it stays until all voters have answered
+                    current = await self._recheck(difference)
+                    self.differences = [each for each in self.differences if each is not difference]
+                    if current is not None:
+                        self.track(current)
+            if not self.differences:
+                self._has_differences.clear()
+
+    async def _recheck(self, difference: Difference) -> Difference | None:
+        group = difference.group
+        peers = frozenset(self.peers(group))
+        if not peers:
+            return None
+        first = first_record(difference)
+        differing = (await self._compare_with_all(group, first, peers)).differing
+        if self._suspects(peers, differing, len(peers) + 1) == (difference.nodes, difference.is_minority):
+            return difference
+        end = row_key(group, difference.last_key) + b"\x00"
+        return await self.find_difference(group, Bounds(first.start, end), peers)
+
+
+def first_record(difference: Difference) -> Bounds:
+    stored_key = row_key(difference.group, difference.first_key)
+    return Bounds(stored_key, stored_key + b"\x00")
+
+
+class GroupComparison:
+    """Compares the records that one scrub reads from one replica, so that this node does not read them twice."""
+
+    def __init__(self, comparison: ReplicaComparison, digest: RangeDigest, *, is_requested: bool) -> None:
+        self._comparison = comparison
+        self._digest = digest
+        self._is_requested = is_requested
+        self._peers = deque(comparison.peers(digest.group))
+        self._has_read_all = False
+        self._is_done = False
+        self._failures = 0
+        self._differences = 0
+        self.has_gaps = False
+        """Whether a range could not be compared."""
+
+    def add(self, start: bytes, rows: Sequence[Row], size: int) -> None:
+        """Take the rows that the scrub has just read from `start` on. There are none at the end."""
+        if self._is_done:
+            return
+        if start != self._digest.bounds.end:
+            self._digest.restart(start)
+        if rows:
+            self._digest.extend(rows, size)
+        else:
+            self._has_read_all = True
+
+    @property
+    def is_due(self) -> bool:
+        return not self._is_done and (self._has_read_all or self._digest.fullness >= 1)
+
+    async def compare(self) -> Difference | None:
+        """Compare the records that were added since the last call."""
+        digest = self._digest
+        if self._has_read_all:  # a peer may have records after this replica's last one
+            digest.read_slice(kind_range(Kind.ROW, digest.group).end)
+        digest.seal()
+        try:
+            difference = await self._ask_one_peer()
+            self._failures = 0
+        except NotCompared:
+            difference = None
+            self._failures += 1
+            self.has_gaps = True
+        digest.restart(digest.bounds.end)
+        self._differences += difference is not None
+        is_futile = self._failures >= FAILURES_MAX or self._differences >= GROUP_DIFFERENCES_MAX
+        self._is_done = self._has_read_all or is_futile
+        return difference
+
+    async def _ask_one_peer(self) -> Difference | None:
+        """The other voters read the range only if that peer disagrees."""
+        digest = self._digest
+        for peer in list(self._peers):
+            try:
+                is_equal, _ = await self._comparison.ask(peer, digest, is_requested=self._is_requested)
+            except NotCompared:
+                self._peers.rotate(-1)
+                continue
+            if is_equal:
+                return None
+            return await self._comparison.find_difference(digest.group, digest.bounds, frozenset([peer]))
+        raise NotCompared("no other replica is available")

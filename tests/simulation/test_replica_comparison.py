@@ -1,0 +1,214 @@
+"""Scrubs find the records in which replicas differ, and no others."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from simulation.test_claim_audit import problems_of
+from simulation.test_index_builds import soon
+from simulation.workloads.mixed_run import false_alarms
+from simulation.world.machines import PARTITIONS
+from simulation.world.network import Channel
+from support.simulated_cluster import cluster, put, remove
+from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
+
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, SetRequest
+from ringhold.node.scrub import comparison, digests, group_checks
+from ringhold.node.scrub.differences import Difference
+from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.storage.keyspace import row_key
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+pytestmark = pytest.mark.long
+
+PARTITION = partition_of(b"{p}", PARTITIONS)
+GROUP = group_of_partition(PARTITION)
+KEYS = [b"{p}%d" % number for number in range(10, 22)]
+REBUILDING = "rebuilding from another replica"
+
+
+@pytest.fixture(autouse=True)
+def small_ranges(monkeypatch):
+    monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 2)
+    monkeypatch.setattr(digests, "SLICE_ROWS_MAX", 2)
+    monkeypatch.setattr(digests, "RANGE_ROWS", 4)
+    monkeypatch.setattr(comparison, "RECHECK_S", 0.5)
+
+
+@asynccontextmanager
+async def filled(nodes=3, **options):
+    """The cluster and its machines, beginning with the leader of GROUP."""
+    async with cluster(nodes, **options) as made:
+        await asyncio.gather(*[put(made.node(0), key) for key in KEYS])
+        await pass_time(0.5)
+        yield made, sorted(made.machines, key=lambda each: not each.node.groups.is_leader(GROUP))
+        assert not made.failures
+
+
+def row_of(machine, key):
+    return machine.engine.get(row_key(GROUP, key))
+
+
+def alter(machine, key, position=-1):
+    """Change one byte of a record, and give it a valid checksum."""
+    payload = bytearray(verify_checksum(row_of(machine, key)))
+    payload[position] ^= 1
+    machine.engine.corrupt(row_key(GROUP, key), add_checksum(bytes(payload)))
+
+
+async def scrub(machine, **options):
+    return [each async for each in machine.node.scrubber.scrub(0, **options)][-1]
+
+
+async def findings(*machines):
+    return {damage.description for each in machines for damage in (await scrub(each)).unreported_damage}
+
+
+async def rebuild(machine):
+    return [damage.action for damage in (await scrub(machine, rebuilds=True)).unreported_damage]
+
+
+@asynccontextmanager
+async def writing(node, pause_s=0.0):
+    """Sets, deletes and expiries between the KEYS. None may fail."""
+
+    async def write(step):
+        for number in count(step=step):
+            key = KEYS[number % len(KEYS)] + b"x"
+            await node.gateway.mutate(SetRequest(key=key + b"1", value=b"%d" % number), soon(node))
+            await node.gateway.mutate(SetRequest(key=key + b"2", ttl_ms=20), soon(node))
+            if number % 3 == 0:
+                await node.gateway.delete_range(DeleteRangeRequest(prefix=key), soon(node))
+            await pass_time(pause_s)
+
+    tasks = [asyncio.ensure_future(write(step)) for step in (1, 5)]
+    yield
+    assert [task.exception() for task in tasks if task.done()] == []
+    await end_tasks(tasks)
+
+
+@virtual_time
+async def test_changed_missing_and_extra_records_are_found():
+    """Also before the first record, after the last one, and if they are too many for one request."""
+    async with filled() as (made, (*others, wrong)):
+        differs = f"{wrong.name} differs from the majority in"
+        for position in 8, 16, -1:  # the version, the create version and the value
+            alter(wrong, KEYS[5], position)
+            assert await findings(wrong) == await findings(*others) == {differs + " key '{p}15'"}
+            alter(wrong, KEYS[5], position)
+        extra = row_of(wrong, KEYS[0])
+        for keys, row, expected in [
+            (KEYS[:3], None, "keys '{p}10' to '{p}12'"),
+            (KEYS[-1:], None, "key '{p}21'"),
+            ([b"{p}0"], extra, "key '{p}0'"),
+            ([b"{p}%d" % number for number in range(50, 80)], extra, "keys '{p}50' to '{p}79'"),
+        ]:
+            for key in keys:
+                wrong.engine.corrupt(row_key(GROUP, key), row)
+            assert await findings(*others) == {f"{differs} {expected}"}
+            for key in keys:
+                wrong.engine.corrupt(row_key(GROUP, key), row_of(others[0], key))
+        assert false_alarms(made.wiring.network.trace.lines)
+
+
+@pytest.mark.parametrize("rank", [0, 1], ids=["leader", "follower"])
+@virtual_time
+async def test_a_difference_is_reported_until_an_operator_rebuilds_the_minority(rank):
+    async with filled() as (made, machines):
+        wrong = machines.pop(rank)
+        alter(wrong, KEYS[5])
+        for good in machines:
+            assert REBUILDING not in await rebuild(good)
+        await pass_time(2)
+        message = f"partition {PARTITION}: {wrong.name} differs from the majority in key '{{p}}15'"
+        assert await problems_of(wrong.node) == [("REPLICAS_DIFFER", message)]
+        async with writing(machines[0].node, pause_s=0.1):
+            assert await rebuild(wrong) == [REBUILDING]
+            await eventually(lambda: wrong.node.replication.replica_set.is_healthy(GROUP))
+        await eventually(lambda: not any(each.node.scrubber.comparison.differences for each in made.machines))
+        assert await findings(*made.machines) == set()
+        assert row_of(wrong, KEYS[5]).endswith(b"v")
+
+
+@virtual_time
+async def test_a_difference_survives_a_restart_and_ends_with_its_records():
+    async with filled() as (_, (leader, _, wrong)):
+        alter(wrong, KEYS[4])
+        alter(wrong, KEYS[6])
+        await scrub(wrong)
+        wrong.crash(0.0, silently=False)
+        wrong.boot()
+        await eventually(lambda: wrong.is_ready)
+        for key in KEYS[4], KEYS[6]:
+            assert [each[1:3] for each in wrong.node.scrubber.comparison.differences] == [(key, KEYS[6])]
+            await remove(leader.node, key)
+            await pass_time(2)
+        assert not wrong.node.scrubber.comparison.differences
+
+
+@virtual_time
+async def test_two_replicas_have_no_majority_and_are_never_both_rebuilt():
+    async with filled(2) as (_, machines):
+        alter(machines[0], KEYS[5])
+        assert await findings(*machines) == {"n1 and n2 differ in key '{p}15', and there is no majority"}
+        both = [each.node.scrubber.comparison for each in machines]
+        assert REBUILDING not in await asyncio.gather(*[each.rebuild(each.differences[0]) for each in both])
+        assert await rebuild(machines[0]) == [REBUILDING]
+        await eventually(lambda: not any(each.differences for each in both))
+        assert row_of(machines[0], KEYS[5]).endswith(b"v")
+
+
+@virtual_time
+async def test_writes_expiries_and_divided_entries_start_no_search(monkeypatch):
+    """A needless search reports nothing, so it would only show as a slow scrub."""
+    monkeypatch.delattr(comparison.ReplicaComparison, "find_difference")
+    async with filled() as (_, machines):
+        applier = machines[1].node.replication._applier
+        applier.config = replace(applier.config, work_max=1)
+        async with writing(machines[0].node):
+            for machine in machines * 3:
+                done = await scrub(machine)
+                assert (done.damage_found, done.replicas_uncompared) == (0, 0)
+        assert not any(each.node.replication.entry_observers for each in machines)
+
+
+@virtual_time
+async def test_a_lagging_replica_is_skipped(monkeypatch):
+    monkeypatch.setattr(digests, "LAG_S_MAX", 0.3)
+    async with filled() as (made, (leader, other, lagging)):
+        made.wiring.network.block(leader.name, lagging.name, Channel.RAFT)
+        await put(leader.node, KEYS[5], b"new")
+        passes = [await scrub(each) for each in (leader, other, lagging)]
+        assert row_of(lagging, KEYS[5]).endswith(b"v")
+        assert [(each.damage_found, each.replicas_uncompared) for each in passes] == [(0, 0), (0, 0), (0, 1)]
+
+
+@virtual_time
+async def test_a_wrong_checksum_is_no_difference_and_nothing_is_logged():
+    """Without log entries, a comparison can't affect watches, backups, or a frozen or full cluster."""
+    async with filled() as (_, (*others, wrong)):
+        log = others[0].node.replication.replica_set.replicas[GROUP].log
+        last_index = log.last_index
+        wrong.engine.corrupt(row_key(GROUP, KEYS[5]), b"\x01corrupt")
+        assert await findings(*others) == set()
+        assert log.last_index == last_index
+
+
+@virtual_time
+async def test_nothing_is_sent_below_the_feature_level():
+    async with filled(2, level=5) as (_, machines):
+        requests = []
+        machines[1].node.peer_service.handlers["digest"] = lambda request, _: requests.append(request)
+        assert (await scrub(machines[0])).replicas_uncompared == PARTITIONS
+        assert requests == []
+
+
+def test_health_and_metrics_have_no_keys_if_there_are_users():
+    store = SimpleNamespace(node_name=str, current=SimpleNamespace(access=SimpleNamespace(users=["root"])))
+    difference = Difference(GROUP, b"secret", b"secret", ("n1",), is_minority=True)
+    assert "secret" in str(difference.report(store))
+    assert "secret" not in str(difference.public_report(store))
