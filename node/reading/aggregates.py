@@ -7,18 +7,16 @@ however many entries it has, and however they change between two pages.
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from operator import itemgetter
-from struct import Struct, error
 from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
-from ...api._internal.filters.parsing import Filter
 from ...api._internal.filters.patterns import PatternTooCostly, too_costly
 from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..statemachine.cost import Cost
-from ..statemachine.encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
+from ..statemachine.encoding import values_in_rows
 from ..statemachine.query_spec import QuerySpec
 from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import EngineView, Row
@@ -33,6 +31,7 @@ from ..storage.keyspace import (
     row_ranges,
 )
 from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, ReadTimes, RowsDamaged
+from .sieve import Sieve
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
@@ -53,10 +52,7 @@ KEYS_BYTES_MAX = 2 * MIB
 ENTRIES_PER_RECORD = 8
 """So many index entries are read in the time of one record."""
 
-_read_head = Struct(f">c{ROW_HEAD_BYTES - 1}xI").unpack_from
-"""The kind of a row, and the size of its index entries."""
 _stored_value = itemgetter(1)
-_ENTRIES_START = ROW_HEAD_BYTES + SIZE_BYTES
 
 
 class NodeAggregate(NamedTuple):
@@ -94,6 +90,7 @@ class AggregatePage:
         self._batch_max = max(
             1, min(RECORDS_PER_BATCH, spec.limits.bytes_max // 2 // self._accumulation.record_bytes_max)
         )
+        self._sieve = None if spec.test.filter is None else Sieve(spec.test.filter)
         self._examined = 0
         self._examined_min = 0
         self.cost = Cost()
@@ -119,10 +116,12 @@ class AggregatePage:
 
     def _add_group(self, group: int) -> Sliced[bytes]:
         """Return the last key that was added, if the group may have more; else b""."""
-        bounds = keys_with_prefix(self._aggregate.prefix)
+        source = self._spec.source
+        prefix = self._aggregate.prefix
+        bounds = keys_with_prefix(prefix) if prefix or source.index else source.bounds  # a count may have a key range
         if after := self._aggregate.after.get(group):
             bounds = bounds_after(bounds, after, descending=False)
-        indexed = (yield from self._indexed_keys(group, bounds)) if self._spec.source.index else None
+        indexed = (yield from self._indexed_keys(group, bounds)) if source.index else None
         keys, covered_until = indexed or (None, b"")
         yield SEEK_WORK
         added = 0
@@ -143,8 +142,13 @@ class AggregatePage:
 
     def _adjacent_rows(self, group: int, bounds: Bounds) -> Iterator[list[Row]]:
         ((start, end),) = row_ranges([group], bounds)
-        while rows := self._view.scan(start, end, limit=self._next_batch(), bytes_max=BYTES_PER_BATCH):
-            yield rows
+        while start < end:
+            limit = self._next_batch()
+            rows = self._view.scan(start, end, limit=limit, bytes_max=BYTES_PER_BATCH)
+            if rows:
+                yield rows
+            if len(rows) < limit and sum(map(len, map(_stored_value, rows))) < BYTES_PER_BATCH:
+                return
             start = rows[-1][0] + b"\x00"
 
     def _rows_of(self, group: int, keys: Sequence[bytes]) -> Iterator[list[Row]]:
@@ -207,16 +211,18 @@ class AggregatePage:
         self._examined += len(rows)
         try:
             payloads = verify_checksums(list(map(_stored_value, rows)))
+            values = values_in_rows(payloads)
         except Damaged as problem:
             raise RowsDamaged(group, f"a row that a query met is damaged: {problem}") from problem
-        values = _values_in(group, payloads)
         yield RECORD_WORK * len(rows) + sum(map(len, payloads)) // COPIES_PER_PARSE
         chosen = self._chosen(group, rows, payloads)
-        if (wanted := self._spec.test.filter) is not None:
-            chosen = yield from _matching(wanted, rows, values, chosen or [True] * len(rows))
         if chosen is not None:
             rows = list(compress(rows, chosen))
             values = list(compress(values, chosen))
+        if self._sieve is not None:
+            matching = yield from _matching(self._sieve, rows, values)
+            rows = [rows[position] for position in matching]
+            values = [values[position] for position in matching]
         yield from self._accumulation.add(values, lambda position: rows[position][0][PREFIX_BYTES:])
 
     def _chosen(self, group: int, rows: Sequence[Row], payloads: Sequence[bytes]) -> list[bool] | None:
@@ -234,36 +240,30 @@ class AggregatePage:
         return chosen
 
 
-def _values_in(group: int, payloads: Sequence[bytes]) -> list[bytes]:
-    """`value_in_row` for many rows, without a call for each. Raises RowsDamaged."""
-    try:
-        heads = list(map(_read_head, payloads))
-    except error as problem:
-        raise RowsDamaged(group, "a row that a query met is too short") from problem
-    return [
-        row[_ENTRIES_START + size : -NUMBER_BYTES if kind == EXPIRING_ROW else None]
-        for row, (kind, size) in zip(payloads, heads, strict=True)
-    ]
-
-
-def _matching(
-    wanted: Filter, rows: Sequence[Row], values: Sequence[bytes], chosen: Sequence[bool]
-) -> Sliced[list[bool]]:
-    matching: list[bool] = []
-    for value, is_chosen in zip(values, chosen, strict=True):
-        document = wanted.reader.read_at_once(value) if is_chosen else None
+def _matching(sieve: Sieve, rows: Sequence[Row], values: Sequence[bytes]) -> Sliced[list[int]]:
+    """Returns the positions of the values that match the sieve's filter."""
+    wanted = sieve.filter
+    matching: list[int] = []
+    sieved = (yield from sieve.candidates(values)) if sieve.takes_batch(values) else None
+    for position in range(len(values)) if sieved is None else sieved:
+        if sieved is not None and sieved[position]:
+            matching.append(position)
+            continue
+        value = values[position]
+        document = wanted.reader.read_at_once(value)
         is_match, work = (None, 0) if document is None else wanted.test_flat(document)
         try:
             if document is None:
-                is_match = is_chosen and (yield from wanted.matches_sliced(value))
+                is_match = yield from wanted.matches_sliced(value)
             else:  # the same with fewer generators
                 yield len(value) + work
                 if is_match is None:
                     is_match = yield from wanted.test(document)
         except PatternTooCostly:
-            stored_key, _ = rows[len(matching)]
+            stored_key, _ = rows[position]
             raise too_costly(stored_key[PREFIX_BYTES:]) from None
-        matching.append(is_match)
+        if is_match:
+            matching.append(position)
     return matching
 
 

@@ -13,8 +13,10 @@ from ...api._internal.filters.patterns import PatternTooCostly, too_costly
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
-from ..statemachine.encoding import value_in_row
+from ..statemachine.cost import Cost
+from ..statemachine.encoding import value_in_row, values_in_rows
 from ..statemachine.query_spec import QuerySpec
+from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, bounds_after, escape, row_key
 from .merged_ranges import MergedRanges
@@ -115,16 +117,14 @@ class Examination:
             self._rows_per_read = ROWS_PER_READ if added < HELD_BYTES_MAX else 1
         return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
-    def test(  # noqa: C901, PLR0912 - a further generator would cost each record
+    def test(  # noqa: C901 - a further generator would cost each record
         self, candidates: Sequence[Candidate]
     ) -> Sliced[tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
 
         It tests at least one, and all unless the work of the page is used up.
         """
-        positions: Sequence[int] = range(len(candidates))
-        if self._surplus_misses >= SIEVED_AFTER_MISSES:
-            positions = yield from self._sieved(candidates)
+        sieved = (yield from self._sieved(candidates)) if self._surplus_misses >= SIEVED_AFTER_MISSES else None
         spec, times, work = self._spec, self._times, self.work
         read_at_once = self._filter.reader.read_at_once
         test_flat = self._filter.test_flat
@@ -132,7 +132,7 @@ class Examination:
         tests_entries = spec.test.where or spec.test.once
         matches: list[Match] = []
         tested = len(candidates)
-        for position in positions:
+        for position in range(tested) if sieved is None else sieved:
             pair, group, stored = candidates[position]
             row: bytes | None = verified_row(group, stored)
             assert row is not None
@@ -141,8 +141,9 @@ class Examination:
                 row = times[group].as_read(pair.partition(END)[2] if spec.source.index else pair, row)
             if row is not None and (not scanned_tag or has_hash_tag(pair, scanned_tag)):
                 value = value_in_row(row)
-                document = read_at_once(value)
-                is_match, flat_work = (None, 0) if document is None else test_flat(document)
+                is_certain = sieved is not None and sieved[position]
+                document = None if is_certain else read_at_once(value)
+                is_match, flat_work = (is_certain or None, 0) if document is None else test_flat(document)
                 if is_match is not None:
                     work += flat_work
                 else:
@@ -169,19 +170,23 @@ class Examination:
         self.examined += tested
         return tested, matches
 
-    def _sieved(self, candidates: Sequence[Candidate]) -> Sliced[list[int]]:
-        """The positions of those that need the whole test."""
+    def _sieved(self, candidates: Sequence[Candidate]) -> Sliced[dict[int, bool] | None]:
+        """Returns `Sieve.candidates`, or None if all need the full test."""
         self._sieve = self._sieve or Sieve(self._filter)
-        positions: list[int] = []
-        count = per_slice(LOOKUP_WORK)
-        for start in range(0, len(candidates), count):
-            rows = [stored or b"" for _, _, stored in candidates[start : start + count]]
-            passing, work = self._sieve.passing(rows)
-            positions += [start + each for each in passing]
-            self.work += work + RECORD_WORK * (len(rows) - len(passing))
-            if self.work >= self._yield_at:
-                yield self._take_work(self.work)
-        return positions
+        rows = [stored or b"" for _, _, stored in candidates]
+        if not self._sieve.takes_batch(rows):
+            return None
+        try:
+            values = values_in_rows(verify_checksums(rows))
+        except Damaged:  # the full test reports it, with its group
+            return None
+        cost = Cost()
+        found = yield from cost.counting(self._sieve.candidates(values))
+        self._yield_at += cost.work  # the sieve has yielded it
+        self.work += cost.work + RECORD_WORK * (len(rows) - len(found))
+        if self.work >= self._yield_at:
+            yield self._take_work(self.work)
+        return found
 
     def _take_work(self, work: int) -> int:
         """The part of the page's `work` that was not yielded yet."""

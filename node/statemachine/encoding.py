@@ -85,6 +85,7 @@ DERIVED = 1 << 31
 IndexEntry: TypeAlias = tuple[str, bytes]
 """(name, value)."""
 
+_read_kind_and_size = Struct(f">c{ROW_HEAD_BYTES - 1}xI").unpack_from
 _read_size = Struct(">I").unpack_from
 _write_size = Struct(">I").pack
 _ROW_HEAD = Struct(">cQQI")
@@ -180,6 +181,17 @@ def value_in_row(row: bytes) -> bytes:
     first = ROW_HEAD_BYTES + SIZE_BYTES
     start = first + int.from_bytes(row[ROW_HEAD_BYTES:first], "big")
     return row[start:-NUMBER_BYTES] if row[:1] == EXPIRING_ROW else row[start:]
+
+
+def values_in_rows(rows: Sequence[bytes]) -> list[bytes]:
+    """`value_in_row` for many rows, without a call for each. Raises Damaged."""
+    first = ROW_HEAD_BYTES + SIZE_BYTES
+    if min(map(len, rows), default=first) < first:
+        raise Damaged("a row is too short")
+    return [
+        row[first + size : -NUMBER_BYTES if kind == EXPIRING_ROW else None]
+        for row, (kind, size) in zip(rows, map(_read_kind_and_size, rows), strict=True)
+    ]
 
 
 def split_valid_indexes(content: bytes) -> list[bytes]:

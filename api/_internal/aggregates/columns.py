@@ -14,6 +14,7 @@ from ..documents.json_texts import (
     DEPTH_MAX,
     PIECE_BYTES,
     BrokenJson,
+    are_readable,
     begins_like_object,
     is_too_deep,
     masked,
@@ -27,7 +28,6 @@ RECORD_WORK = 256
 """Work is counted in bytes that are parsed. A value of a column, and a record that is read alone, count as so many."""
 
 _MISSING = Raw(b"")
-_NOT_OPENING = bytes(set(range(256)) - set(b"{["))
 _decode_elements = msgspec.json.Decoder(list[Raw]).decode
 
 
@@ -83,14 +83,9 @@ class ColumnReader:
         return Objects(members, lax, problems)
 
     def _strict_objects(self, values: Sequence[bytes]) -> list[Any] | None:
-        joined = b"".join(values)
-        # Each of the other objects has a brace. If one is no object, this only defers its refusal to the decoder.
-        may_be_deep = len(joined.translate(None, _NOT_OPENING)) - (len(values) - 1) > DEPTH_MAX
-        if may_be_deep and any(map(is_too_deep, values)):
+        if not are_readable(values):
             return None
         try:
-            if not joined.isascii():
-                joined.decode()  # the decoder does not check the encoding of what it skips
             return list(map(self._members[0].decode, values))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None

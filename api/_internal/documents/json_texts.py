@@ -7,7 +7,7 @@ one spelling for it, and no path of an index contains it.
 
 import re
 from codecs import BOM_UTF8
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from operator import add, itemgetter
 
@@ -30,6 +30,7 @@ FEW_VALUES_MAX = 8_192
 _BITS = bytes.maketrans(b"[{]}", b"1100")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
+_NOT_OPENING = bytes(set(range(256)) - set(b"{["))
 _RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (itemgetter(-1), max))
 """For eight brackets as the bits of a byte: the depth after them, and the greatest among them. Both are signed."""
 
@@ -76,6 +77,21 @@ def is_too_deep(value: bytes) -> bool:
     rises, peaks = (memoryview(packed.translate(table)).cast("b") for table in (_RISE, _PEAK))
     depth: int = max(map(add, accumulate(rises, initial=0), peaks))
     return depth > DEPTH_MAX
+
+
+def are_readable(objects: Sequence[bytes]) -> bool:
+    """Checks the depth and the encoding of many JSON objects at once. A decoder checks neither in what it skips."""
+    joined = b"".join(objects)
+    # Each of the other objects has a brace. If one is no object, the decoder refuses it.
+    may_be_deep = len(joined.translate(None, _NOT_OPENING)) - (len(objects) - 1) > DEPTH_MAX
+    if may_be_deep and any(map(is_too_deep, objects)):
+        return False
+    try:
+        if not joined.isascii():
+            joined.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
 
 
 def is_strict(text: bytes) -> bool:

@@ -5,9 +5,10 @@ The exception is `$regex`, which no index has.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from decimal import Decimal
+from functools import partial, reduce
 from operator import itemgetter
-from typing import Any, TypeAlias, assert_never
+from typing import Any, NamedTuple, TypeAlias, assert_never
 
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
@@ -16,6 +17,7 @@ from ..values.comparisons import (
     Operand,
     Operator,
     ValueTest,
+    direct_test,
     equality_test,
     kind_of,
     order_test,
@@ -36,7 +38,7 @@ COMPARISON_WORK = 64
 CONVERSION_WORK = 512
 """Work is counted in bytes that are parsed. A comparison, and the conversion of a text, count as so many."""
 _CHARACTER_WORK = 3 * FOLDING_WORK_FACTOR
-_LONG_INTEGER_BITS = 256
+LONG_INTEGER_BITS = 256
 _LONG_INTEGER_WORK = 1_024
 """For each so many bits. Python converts an integer to compare it with a Decimal: 4,000 digits take 0.3 ms."""
 _FLAT_WORK_MAX = 4_096
@@ -150,7 +152,7 @@ def _equals(operand: Operand, value: Any) -> Sliced[bool]:
     return True
 
 
-def flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
+def _flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
     """The comparisons of top-level fields that must all hold and need no pause: (name, test of one value, its work)."""
     comparisons = []
     for part in condition.parts if isinstance(condition, And) else (condition,):
@@ -162,8 +164,8 @@ def flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
 
 
 def compiled_flat(condition: Condition) -> FlatTest:
-    """The commonest filter without generators: only `flat_comparisons`, of fields without arrays."""
-    comparisons = flat_comparisons(condition)
+    """The commonest filter without generators: only `_flat_comparisons`, of fields without arrays."""
+    comparisons = _flat_comparisons(condition)
     if len(comparisons) < (len(condition.parts) if isinstance(condition, And) else 1):
         return undecided
 
@@ -171,7 +173,7 @@ def compiled_flat(condition: Condition) -> FlatTest:
         total = 0
         for name, test, work in comparisons:
             value = document.get(name, MISSING)
-            if type(value) is list or (type(value) is int and value.bit_length() >= _LONG_INTEGER_BITS):
+            if type(value) is list or (type(value) is int and value.bit_length() >= LONG_INTEGER_BITS):
                 return None, 0
             total += work
             if not test(value):
@@ -183,6 +185,78 @@ def compiled_flat(condition: Condition) -> FlatTest:
 
 def undecided(_document: Document) -> tuple[None, int]:
     return None, 0
+
+
+class ScalarTest(NamedTuple):
+    """Tests the value of a top-level field. `work` is an upper bound, except for long integers."""
+
+    test: ValueTest
+    work: int
+
+
+_ALWAYS = ScalarTest(lambda _: True, 0)
+_NEVER = ScalarTest(lambda _: False, 0)
+
+
+def compiled_for_type(condition: Condition, value_type: type) -> ScalarTest | None:
+    """Compiles a condition on one top-level field for its values of one type. None if they need the full `Test`.
+
+    The type alone decides most of the conditions that a collection adds to a filter, so these cost nothing.
+    """
+    if value_type in (list, dict):
+        return None
+    match condition:
+        case And(parts) | Or(parts):
+            tests = [test for part in parts if (test := compiled_for_type(part, value_type)) is not None]
+            if len(tests) < len(parts):
+                return None
+            return reduce(_both, tests, _ALWAYS) if isinstance(condition, And) else reduce(_either, tests, _NEVER)
+        case Not(part):
+            test = compiled_for_type(part, value_type)
+            return None if test is None else _negated(test)
+        case Exists(path):
+            return _ALWAYS if len(path) == 1 and value_type is not type(MISSING) else _NEVER
+        case Compare() | OneOf() | Prefix() if len(condition.path) == 1:
+            return _comparison_for_type(condition, value_type)
+        case _:
+            return None
+
+
+def _comparison_for_type(condition: Compare | OneOf | Prefix, value_type: type) -> ScalarTest | None:
+    match condition:
+        case Compare(_, Operator.EQUAL, Operand(None)):
+            return _ALWAYS if value_type in (type(None), type(MISSING)) else _NEVER
+        case Compare(_, Operator.GREATER_OR_EQUAL, Operand(bound)) if value_type is int and bound == Decimal("-Inf"):
+            return _ALWAYS
+        case Compare(_, relation, operand) if direct := direct_test(relation, operand, value_type):
+            return ScalarTest(direct, COMPARISON_WORK)
+    test, operands = _comparison(condition)
+    if _folds(operands) or _needs_steps(operands):
+        return None
+    is_cheap = value_type is not str and len(operands) == 1  # only strings are converted
+    return ScalarTest(test, COMPARISON_WORK if is_cheap else _work_of(operands))
+
+
+def _both(first: ScalarTest, second: ScalarTest) -> ScalarTest:
+    if first is _ALWAYS or second is _NEVER:
+        return second
+    if second is _ALWAYS or first is _NEVER:
+        return first
+    return ScalarTest(lambda value: first.test(value) and second.test(value), first.work + second.work)
+
+
+def _either(first: ScalarTest, second: ScalarTest) -> ScalarTest:
+    if first is _NEVER or second is _ALWAYS:
+        return second
+    if second is _NEVER or first is _ALWAYS:
+        return first
+    return ScalarTest(lambda value: first.test(value) or second.test(value), first.work + second.work)
+
+
+def _negated(inner: ScalarTest) -> ScalarTest:
+    if inner in (_ALWAYS, _NEVER):
+        return _NEVER if inner is _ALWAYS else _ALWAYS
+    return ScalarTest(lambda value: not inner.test(value), inner.work)
 
 
 def _comparison(condition: Compare | OneOf | Prefix) -> tuple[ValueTest, Sequence[Operand]]:
@@ -293,7 +367,7 @@ def _folding_work(value: Any) -> int:
 
 
 def _integer_work(value: int) -> int:
-    return value.bit_length() // _LONG_INTEGER_BITS * _LONG_INTEGER_WORK
+    return value.bit_length() // LONG_INTEGER_BITS * _LONG_INTEGER_WORK
 
 
 def _any_text(path: Path, pattern: Pattern, document: Any) -> Sliced[bool]:

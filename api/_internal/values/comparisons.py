@@ -65,6 +65,13 @@ _ORDERS = {
     Operator.GREATER: operator.gt,
     Operator.GREATER_OR_EQUAL: operator.ge,
 }
+_OPERAND_FIRST: dict[Operator, Callable[[Any, Any], bool]] = {
+    Operator.EQUAL: operator.eq,
+    Operator.LESS: operator.gt,
+    Operator.LESS_OR_EQUAL: operator.ge,
+    Operator.GREATER: operator.lt,
+    Operator.GREATER_OR_EQUAL: operator.le,
+}
 _DAY_CHARACTERS = len("2026-01-31")
 _UTC = TimeZone("UTC")
 _COLLISIONS_MAX = 8
@@ -77,6 +84,14 @@ def order_test(relation: Operator, operand: Operand) -> ValueTest:
     holds = _ORDERS[relation]
     bound = operand.value
     return lambda value: (found := read(value)) is not None and holds(found, bound)
+
+
+def direct_test(relation: Operator, operand: Operand, value_type: type) -> ValueTest | None:
+    """Returns a test that runs in C, if the values of this type are compared with the operand as they are."""
+    unchanged = (int, as_number), (int, as_number_or_its_text), (str, _as_text)
+    if operand.has_order and (value_type, reading_of(operand)) in unchanged:
+        return partial(_OPERAND_FIRST[relation], operand.value)
+    return None
 
 
 def prefix_test(operand: Operand) -> ValueTest:

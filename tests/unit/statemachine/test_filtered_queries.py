@@ -160,7 +160,8 @@ def test_nothing_in_an_answer_depends_on_the_values_of_skipped_keys():
 
 @pytest.mark.parametrize("index", ["", "i"])
 def test_a_damaged_row_is_an_error_and_no_mismatch(index):
-    engine = engine_with([Row(b"k", 1, True)])
+    misses = [Row(b"%03d" % number, 1, False) for number in range(150)]  # they turn the sieve on
+    engine = engine_with([*misses, Row(b"k", 1, True)])
     key = keyspace.row_key(1, b"k")
     engine.rows[key] = engine.rows[key].replace(b"true", b"null")
     with pytest.raises(RowsDamaged):
