@@ -115,6 +115,8 @@ CHECKED_BATCH_IDS_LEVEL = 5
 
 # Level 6
 
+SCAN_COUNTS_LEVEL = 6
+"""A count that scans with a filter runs as an aggregate: leaders respect its key range, and gateways read its token."""
 CROSS_SHARD_QUERIES_LEVEL = 6
 """Leaders validate a transaction's queries across shards, and replicas recognize its parts."""
 REPLICA_COMPARISON_LEVEL = 6

@@ -63,7 +63,7 @@ async def test_shares_give_what_a_gateway_gives(routes, limits):
         routes.clear()
         assert await answers(client) == expected
         assert routes["share"]
-        assert limits or not routes["all_partitions"]
+        assert limits or routes["all_partitions"] == 1, "only the count that scans with a filter needs a gateway"
 
 
 @virtual_time

@@ -118,7 +118,8 @@ class PageCall(ReadCall[Result]):
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
         is_made = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
-        is_wanted = is_made and now >= offer.paused_until
+        needs_gateway = self._query.count_only and _may_scan_values(self._query)
+        is_wanted = is_made and now >= offer.paused_until and not needs_gateway
         leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
         if not 1 < len(leaders) <= LEADERS_MAX or self._timeout_s < ATTEMPT_S_MIN:
             return super().start(now)
@@ -201,6 +202,13 @@ class PageCall(ReadCall[Result]):
             offer.is_made = is_made
         observe_claims(self._context, self._query, response)
         return super()._handle_response(response, now)
+
+
+def _may_scan_values(request: AnyPageRequest) -> bool:
+    """Only a gateway answers a count that scans with a filter, so asking the leaders would waste a round trip."""
+    if isinstance(request, QueryRequest):
+        return request.criteria.allow_scan and request.criteria.filter not in ("", "{}")
+    return isinstance(request, kv_pb2.ScanRequest) and bool(request.filter)
 
 
 def _observed(

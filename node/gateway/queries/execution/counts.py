@@ -5,6 +5,8 @@ token has the next group (4 bytes), and the last pair that was counted there, if
 
 That suffices unless a page ends within a partition whose records can move in the index. Then the token has a `Begun`,
 and holds the partition's numbers back until it is known that none has moved. See docs/internals/query-execution.md.
+
+A scan with a filter reads every record, so it runs as an aggregate without measures, in all partitions at once.
 """
 
 from collections import Counter
@@ -15,21 +17,24 @@ from typing import Annotated, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from .....api._internal.aggregates.aggregations import Aggregation
 from .....api._internal.wire import page_token
 from .....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from .....api._internal.wire.page_token import GROUP_BYTES
 from .....api._internal.wire.positions import Natural, position_in, token_of
 from .....api.limits import KIB
-from .....ring.feature_levels import WALKS_LEVEL
+from .....ring.feature_levels import SCAN_COUNTS_LEVEL, WALKS_LEVEL
 from .....ring.topology import Topology
 from ....reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
 from ....reading.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
-from ....statemachine.query_spec import CountProgress, QuerySpec
+from ....statemachine.levels import not_enabled
+from ....statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
 from ....storage.keyspace import bounds_after
 from ...leader.local_query import max_behind_ms
 from ...records import incomplete_error
 from .coverage import Coverage, GatheredPage
 from .pipeline_types import Asking, Found, Selection
+from .subtotals import Progress, next_subtotals
 from .visible_matches import skipping_until
 
 WITHHELD_BYTES_MAX = 16 * KIB
@@ -76,6 +81,32 @@ def counts_pages(selection: Selection, topology: Topology, token: bytes, checksu
     if token:
         return not page_token.belongs_to(token, checksum)
     return not must_be_continued(selection.plan.spec, topology)
+
+
+def is_aggregated(spec: QuerySpec, topology: Topology, token: bytes, checksum: bytes) -> bool:
+    """Whether a count uses `aggregated_count`. One that has begun continues in the same way."""
+    if spec.source.index or spec.test.filter is None:
+        return False
+    if token:
+        return _is_begun(page_token.decode_position(token, checksum))
+    return topology.feature_level >= SCAN_COUNTS_LEVEL
+
+
+async def aggregated_count(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Counts the next records of every node. Raises InvalidRequest, Unsupported, and as `Coverage.gather`."""
+    if asking.topology.feature_level < SCAN_COUNTS_LEVEL:  # an earlier leader would count outside of the key range
+        raise not_enabled(SCAN_COUNTS_LEVEL, asking.topology.feature_level)
+    progress = Progress.decode(token, checksum, coverage.limits) if token else Progress()
+    aggregate = AggregateSpec(Aggregation((), ()), selection.key_prefix, spec.test.hash_tag, progress.after)
+    found = await next_subtotals(coverage, selection.plan, aggregate, progress, asking.reading, asking.deadline)
+    return Found(
+        examined=found.gathered.examined,
+        gathered=found.gathered,
+        count=sum([group.count for part in found.parts for group in part.groups]),
+        count_token=token_of(found.progress, checksum),
+    )
 
 
 async def count_page(

@@ -4,8 +4,9 @@ It asks no other node and repeats nothing. If a partition is in no share, the cl
 See docs/internals/query-execution.md.
 
 A client asks for shares once a gateway has offered them, which needs feature level 2, or 4 for `query`. There are none
-for stale or partial pages, in-memory sorts, offsets, other routes, segments, counts by value or explanations. For a
-count, the client adds up the partitions until the first incomplete one, and a gateway continues from there.
+for stale or partial pages, in-memory sorts, offsets, other routes, segments, explanations, counts by value, or counts
+that scan with a filter. For other counts, the client adds up the partitions until the first incomplete one, and a
+gateway continues from there.
 
 The client gives its first attempt at most a third of the call's time, to leave time for a gateway. After a missing or
 duplicated partition it uses gateways until it has a new topology, and after an unreachable leader until that node

@@ -17,7 +17,7 @@ from ....storage.keyspace import END, bounds_after
 from ...leader.local_claims import LocalClaims
 from ...leader.local_query import max_behind_ms
 from ...leader.sorting import SortedPage, check_work, too_many_to_sort
-from .counts import count_page, visible_count
+from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .coverage import Coverage, GatheredPage
 from .explanations import explain_gathering, explained
 from .key_walk import KeyWalk
@@ -66,8 +66,11 @@ class Pipeline:
     ) -> Found:
         """The next page of a count, unless `fields` is 0 by so many fields. The tokens have the `checksum`."""
         spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
-        if asking.shares:
-            return await self.page(selection, spec, asking)
+        count = visible_count if selection.hides_keys else count_page
+        if is_aggregated(spec, asking.topology, token, checksum):
+            count = aggregated_count
+        if asking.shares:  # a client can't make the token of an aggregated count
+            return Found(share=NO_SHARE) if count is aggregated_count else await self.page(selection, spec, asking)
         if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
             self.routes.add_lookup()
             held.count, held.page = len(held.page.matches), NO_PAGE
@@ -75,7 +78,6 @@ class Pipeline:
         lists_holders = not token and unique_values(selection, asking)
         found = await self._count_holders(selection, spec, asking) if lists_holders else None
         if found is None:
-            count = visible_count if selection.hides_keys else count_page
             found = await count(self.coverage, selection, spec, asking, token, checksum)
             self.routes.add_read(has_tag=selection.has_tag)
         if asking.explains:

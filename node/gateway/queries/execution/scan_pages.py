@@ -24,6 +24,7 @@ from ...records import fill_record
 from ..planning.partitions import groups_of, reading_of
 from ..planning.plans import Plan
 from ..planning.request_filters import filter_of
+from .counts import is_aggregated
 from .pipeline import Pipeline
 from .pipeline_types import Asking, Selection, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
@@ -59,7 +60,7 @@ async def _count(
 ) -> kv_pb2.ScanResponse:
     plan, token = selection.plan, request.page_token
     checksum = plan_checksum(plan, "count" + segment_name(request))
-    if token and selection.has_tag:
+    if token and selection.has_tag and not is_aggregated(plan.spec, asking.topology, token, checksum):
         group = int.from_bytes(page_token.decode_position(token, checksum)[: page_token.GROUP_BYTES])
         if group not in plan.groups:  # the token is from an earlier release, which counts in all partitions
             selection = Selection(plan._replace(groups=groups_of(asking.topology)))
