@@ -11,8 +11,9 @@ from model.test_sort_costs import observe_sorts
 from pydantic import BaseModel, Field
 from support.virtual_time import virtual_time
 
-from ringhold import Index, Set
+from ringhold import Index, InvalidRequest, Set
 from ringhold.node.gateway.leader import indexed_sorts
+from ringhold.node.gateway.queries.execution import sort_warnings
 
 pytestmark = pytest.mark.long
 
@@ -58,6 +59,25 @@ async def test_pages_and_tokens_are_the_same_with_and_without_the_index(nodes, e
             assert await keys_of(query(page_token=token)) == await keys_of(query(offset=2)) == expected[2:]
         assert await keys_of(queries[0]({"a": {"$ne": None}}, page_size=4)) == not_null
         assert b"r/10" in not_null, "an empty array is not null, although it has no entry"
+
+
+@virtual_time
+async def test_not_null_is_listed_and_counted_and_warns_only_when_it_scans(monkeypatch):
+    monkeypatch.setattr(sort_warnings, "QUIET_SCAN_RECORDS_MAX", 1)
+    async with client_of() as client:
+        await store(client, {str(number): {"a": a} for number, a in enumerate([None, [], *range(8)])})
+        query = partial(client.query, {"a": {"$ne": None}}, order_by="-a")
+        with pytest.raises(InvalidRequest, match="no index serves the filter"):
+            await query().count()
+        await client.create_index("by_a", fields=["a"])
+        assert await keys_of(query(limit=2)) == [b"9", b"8"]
+        with pytest.warns(UserWarning, match="this query scans all records.* give a a value or a range"):
+            assert len(await keys_of(query())) == 9
+        with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
+            assert await query().count() == 9
+        assert len(await keys_of(query(allow_scan=True))) == await query(allow_scan=True).count() == 9
+        by_range = client.query({"a": {"$ne": None, "$gte": 0}}, order_by="-a")
+        assert await by_range.count() == len(await keys_of(by_range)) == 8
 
 
 class Note(BaseModel):

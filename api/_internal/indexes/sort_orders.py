@@ -12,8 +12,9 @@ from ..arguments import wrong_type
 from .index_definitions import FIELDS_MAX
 from .index_fields import split_field_list
 
+SCANS_AFTER_INDEX = "this query scans all records under its prefix once the index runs out"
 ABSENT_SORT_FIELD = "no matching record has the sort field"
-"""The start of a node's warning, by which clients recognize it."""
+"""The starts of two warnings from nodes, by which clients recognize them."""
 
 SIGNS = {"1": "", "asc": "", "ascending": "", "-1": "-", "desc": "-", "descending": "-"}
 

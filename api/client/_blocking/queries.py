@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
 from ..._internal.arguments import Duration, check_bool
+from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
@@ -26,6 +27,11 @@ if TYPE_CHECKING:
 
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Any]
 """Sends a request, and returns what a function makes of the response."""
+
+COUNT_SCANS = (
+    "count() scans all records under the prefix, because the index serves only the order of this query. "
+    "Pass allow_scan, or give the first sort field a value or a range in the filter"
+)
 
 
 class Query(Results[Item]):
@@ -86,6 +92,31 @@ class Query(Results[Item]):
         if self._count is not None:
             return self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
+        try:
+            return self._count_pages(request)
+        except InvalidRequest as error:
+            if error.reason != Reason.INDEX_NEEDED or not self._is_served_in_order():
+                raise
+        warn_program(COUNT_SCANS)
+        request.criteria.allow_scan = True
+        request.page_token = b""
+        return self._count_pages(request)
+
+    def _is_served_in_order(self) -> bool:
+        """An index can serve the order of a query without narrowing its filter, as for `$ne: None`."""
+        if not self._request.order_by:
+            return False
+        request = copy(self._request)
+        request.limit = 1
+        try:
+            self._send(request, lambda *_: None)
+        except InvalidRequest as error:
+            if error.reason != Reason.INDEX_NEEDED:
+                raise
+            return False
+        return True
+
+    def _count_pages(self, request: QueryRequest) -> int:
         count = 0
         while True:
             page: QueryResponse = self._send(request, lambda response, _matches=(): response)

@@ -17,6 +17,7 @@ from uuid import UUID
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
+from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
@@ -498,6 +499,8 @@ class PlannedSelection:
 
     def in_own_terms(self, message: str) -> str:
         """What a node says of a missing index, with the advice for a model in place of its commands."""
+        if message.startswith(SCANS_AFTER_INDEX):  # no index is missing
+            return message
         reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", _COMMAND.sub("", message))
         if "$or" not in str(self._given):  # the collection has added it, for the stored forms of a value
             reason = re.sub(r"\. Each branch of \$or needs an index, and .*? has none", "", reason)

@@ -1,18 +1,22 @@
-"""Warns about a sort that succeeds, but will fail with more records or probably has a misspelled field."""
+"""Warns about a sort that succeeds, but scans, will fail with more records, or probably has a misspelled field."""
 
 from collections.abc import Sequence
 from functools import reduce
 from operator import and_
 
-from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
+from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, SCANS_AFTER_INDEX, notation_advice
 from .....api._internal.wire.merge import NodeMatches
 from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ....statemachine.query_spec import Sorting
 from ...leader.sorting import share_of_limits
+from ..planning.index_advice import range_advice
 from ..planning.sort_planning import AS_WRITTEN, PlannedSort
 
 WARNING_SHARE = 1 / 4
 """Of either limit of a sort. It leaves the owner time to create the index."""
+
+QUIET_SCAN_RECORDS_MAX = 1_000
+"""A smaller scan costs no more than a large page, so it causes no warning."""
 
 
 def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
@@ -23,7 +27,16 @@ def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
 def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
     """The first page checks the field names, unless they come from a model, which sends `sort_fields`."""
     of_fields = [] if request.page_token else field_warnings(sort, answers, has_model=bool(request.sort_fields))
-    return _limit_warnings(sort, answers) + of_fields
+    return _limit_warnings(sort, answers) + _scan_warnings(sort, answers) + of_fields
+
+
+def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+    """A leader scans only if the index does not fill its page."""
+    examined = sum([each.examined for each in answers if not each.has_more])
+    if not sort.scans_unasked or examined <= QUIET_SCAN_RECORDS_MAX:
+        return []
+    reason = "because [] and NaN match $ne: null but have no index entry"
+    return [f"{SCANS_AFTER_INDEX}, {reason}. Pass allow_scan, or {range_advice(sort.sorting.fields[0])}"]
 
 
 def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:

@@ -213,7 +213,7 @@ class CriteriaPlanning:
             sort = planned_sort(wanted.order, options, read_like, self._limits, refusal)
             if isinstance(sort, PlannedSort) and (indexed := _by_index(wanted, sort, ready)):
                 self._chosen, sort = indexed
-                return unordered, sort
+                return unordered, sort._replace(scans_unasked=asks_for_values)
         sort = planned_sort(wanted.order, options._replace(may_use_index=False), covering, self._limits, refusal)
         if isinstance(sort, RingholdError):  # `probe_for` asks whether the token's gateway knew more than this one
             self._chosen = sort

@@ -193,11 +193,15 @@ def _missing_conversion(
     return ""
 
 
-def _without_value(field: IndexField) -> str:
+def range_advice(field: IndexField) -> str:
     example = ALL_VALUES.get(field.conversion, '{"$gte": ""}')
+    return f"give {field.path} a value or a range, such as {example}"
+
+
+def _without_value(field: IndexField) -> str:
     return (
         f"An index has no entry for a record whose {field.path} is missing, null, NaN or an empty array, so the filter "
-        f"must leave these out: give {field.path} a value or a range, such as {example}"
+        f"must leave these out: {range_advice(field)}"
     )
 
 

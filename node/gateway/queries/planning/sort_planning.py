@@ -42,6 +42,8 @@ class PlannedSort(NamedTuple):
     sorting: Sorting
     read_by: tuple[int, ...]
     refusal: RingholdError | None
+    scans_unasked: bool = False
+    """Whether it scans for the matches that its index lacks, although the caller has not allowed a scan."""
 
     def with_remedy(self, error: RingholdError) -> RingholdError:
         """For the error of a sort that is beyond its limits."""
