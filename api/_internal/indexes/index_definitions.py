@@ -6,6 +6,7 @@ The limits are no settings, because all nodes must derive the same entries from 
 import re
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain, count
 from math import ceil
 from typing import TYPE_CHECKING, Self
 
@@ -159,6 +160,16 @@ class IndexDefinition:
             texts = list(map(without_sign, texts))
         parsed = tuple(map(IndexField.parse, texts))
         return cls(name, prefix, parsed, unique, rules, filter=index_filter(filter_text), descending=descending)
+
+
+def unused_name(name: str, taken: Container[str]) -> str:
+    """Numbers the name of a suggested index if another index has it.
+
+    >>> unused_name("by_a", {"by_a", "by_a_2"})
+    'by_a_3'
+    """
+    names = chain([name], (f"{name[:58]}_{number}" for number in count(2)))
+    return next(each for each in names if each not in taken)
 
 
 def without_sign(text: str) -> str:

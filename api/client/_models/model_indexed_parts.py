@@ -4,7 +4,7 @@
 an empty list has none. So no check would list a record that a query has missed by such a condition.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ..._internal.filters.parsing import COMPILED
@@ -100,6 +100,20 @@ def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
             yield name
         for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
             yield from (f"{name}.{each}" for each in narrowed_paths(inner.get("$elemMatch", {})))
+
+
+def suggested_fields(given: Mapping[str, Any], operators: Collection[str]) -> Iterator[str]:
+    """Yields the index fields that would serve the filter's required conditions with one of these operators."""
+    for path, condition in given.items():
+        if path == "$and":
+            for part in condition:
+                yield from suggested_fields(part, operators)
+        elif not path.startswith("$"):
+            served = IndexedParts([IndexedPaths([path], [])]).of(path, condition)
+            operands = [each for name in served if name in operators for each in _operands(name, served[name])]
+            if operands and not any(map(has_operators, operands)):
+                is_caseless = any(isinstance(each, Mapping) and "$caseless" in each for each in operands)
+                yield f"{path}:caseless" if is_caseless else path
 
 
 def paths_without_none(given: Mapping[str, Any]) -> Iterator[str]:

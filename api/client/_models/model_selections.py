@@ -16,7 +16,7 @@ from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
-from ..._internal.indexes.index_definitions import FIELDS_MAX, without_sign
+from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, format_key
@@ -39,7 +39,7 @@ from .model_conditions import (
 )
 from .model_descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
-from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none
+from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
@@ -527,8 +527,8 @@ class PlannedSelection:
         model = self._model
         if self.filter.unsent:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
-        ranges = [name for name, each in self._given.items() if has_operators(each) and ORDERS.keys() & set(each)]
-        equal = [path for path, value in selected_values(self._given) if value is not None and not path.startswith("$")]
+        ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
+        equal = list(suggested_fields(self._given, ("$eq", "$in")))
         last = self.order.named or ranges[:1]
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
@@ -537,6 +537,7 @@ class PlannedSelection:
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
+        name = unused_name(name, {each.name for each in getattr(model, "__indexes__", ())})
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
 

@@ -384,8 +384,9 @@ def _unserved(wanted: Wanted, catalog: KnownCatalog) -> Unserved:
     nearby = [each for each in known if prefix.startswith(each.prefix)]
     nearby += [each for each in known if each.prefix.startswith(prefix) and each.prefix != prefix]
     del nearby[NEARBY_INDEXES_MAX:]
+    names = frozenset([each.name for each in known])
     return Unserved(
-        wanted.filter, wanted.order, prefix, wanted.scope, nearby, wanted.has_unions, wanted.has_indexed_sorts
+        wanted.filter, wanted.order, prefix, wanted.scope, nearby, wanted.has_unions, wanted.has_indexed_sorts, names
     )
 
 

@@ -10,7 +10,16 @@ from typing import NamedTuple
 from .....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix, paths_of
 from .....api._internal.filters.parsing import Filter
 from .....api._internal.indexes.conversions import Conversion
-from .....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition, signed_texts
+from .....api._internal.indexes.index_definitions import (
+    FIELDS_MAX,
+    FIRST_RULES,
+    POSITION_RULES,
+    SIGNED_RULES,
+    IndexDefinition,
+    needs_sign,
+    signed_texts,
+    unused_name,
+)
 from .....api._internal.indexes.index_fields import IndexField, PathStep
 from .....api._internal.indexes.time_zones import abbreviated
 from .....api._internal.slicing import Sliced
@@ -18,12 +27,15 @@ from .....api._internal.values.paths import Path, escaped_name, path_text
 from .....api.errors import InvalidRequest, Reason, format_key
 from .....ring.feature_levels import UNIONS_LEVEL
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
-from .index_choice import CONDITION_WORK_BYTES, Access, Order, has_own_filter, own_path
+from .index_choice import CONDITION_WORK_BYTES, IMPLIED_CONVERSIONS, Access, Order, access_to, has_own_filter, own_path
 from .index_obstacles import gap_before_order, named, obstacle_of, other_directions
 from .index_unions import UnionSearch, has_branches
 
 SUGGESTED_FROM_MAX = 16
 """So many fields of a filter are considered for an index."""
+
+CHECKED_BRANCHES_MAX = 8
+"""Advice for an `$or` is checked for this many new indexes. Each one repeats the search for a union."""
 
 ALL_VALUES = {
     None: '{"$gte": ""} for strings, or {"$gte": 0} for numbers',
@@ -51,6 +63,7 @@ class Unserved(NamedTuple):
     definitions: Sequence[IndexDefinition]
     has_unions: bool
     has_indexed_sorts: bool = False
+    taken_names: frozenset[str] = frozenset()
 
     @property
     def needs_values(self) -> bool:
@@ -63,13 +76,15 @@ class Advice(NamedTuple):
 
     reasons: list[str]
     fields: Sequence[IndexField] = ()
+    lacks_records: bool = False
+    """The index would lack matches without a value, so it needs a further condition, or a scan for them."""
 
     def field_texts(self, order: Order) -> tuple[str, ...]:
         """The suggested fields end with the sort fields."""
         return signed_texts(self.fields, order.descending_places(len(self.fields) - len(order.fields)))
 
     def creation(self, query: Unserved) -> list[str]:
-        """It comes last, so that no full stop is copied with it."""
+        """Returns the command that creates the index. Put it last, so that users can copy it."""
         return [f"To create an index: {_command(self, query)}"] if self.fields else []
 
 
@@ -80,7 +95,7 @@ def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
         problem = f"no index gives the order by {fields} for this filter"
     else:
         problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
-    advice = yield from _advice_for(query)
+    advice = yield from _checked_advice(query)
     scanning = [] if order.fields else ["To read them all, give allow_scan"]
     details = {}
     if advice.fields:
@@ -90,8 +105,39 @@ def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
 
 
 def why_scanned(query: Unserved) -> Sliced[str]:
-    advice = yield from _advice_for(query)
+    advice = yield from _checked_advice(query)
     return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query)])
+
+
+def _checked_advice(query: Unserved) -> Sliced[Advice]:
+    """Suggests an index only if the planner would use it, once the other branches of an `$or` have theirs."""
+    advice = step = yield from _advice_for(query)
+    for _ in range(CHECKED_BRANCHES_MAX):
+        suggested = _definition_of(step, query)
+        if suggested is None or suggested in query.definitions:
+            return Advice(advice.reasons)
+        if step.lacks_records or (yield from access_to(suggested, query.outer.within(query.filter.root), query.order)):
+            break
+        query = query._replace(definitions=[*query.definitions, suggested])
+        if (yield from _union_search(query).best(None)):
+            break
+        step = yield from _advice_for(query)
+    return advice
+
+
+def _definition_of(advice: Advice, query: Unserved) -> IndexDefinition | None:
+    """Returns None if the advice has no fields, or if they are not valid in an index."""
+    texts = advice.field_texts(query.order)
+    rules = SIGNED_RULES if any(map(needs_sign, texts)) else POSITION_RULES
+    try:
+        return IndexDefinition.parse("suggested", b"", texts, rules=rules)
+    except InvalidRequest:
+        return None
+
+
+def _union_search(query: Unserved) -> UnionSearch:
+    usable = [each for each in query.definitions if query.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
+    return UnionSearch(candidates=usable, wanted=query.filter, order=query.order)
 
 
 def _advice_for(query: Unserved) -> Sliced[Advice]:
@@ -99,8 +145,7 @@ def _advice_for(query: Unserved) -> Sliced[Advice]:
     whole = yield from _advice_within(query.outer.within(query.filter.root), query)
     if not has_branches(query.filter):
         return whole
-    usable = [each for each in query.definitions if query.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
-    search = UnionSearch(candidates=usable, wanted=query.filter, order=query.order)
+    search = _union_search(query)
     if (yield from search.best(None)) and not query.has_unions:
         return Advice([f"The branches of $or can use different indexes from feature level {UNIONS_LEVEL} on"])
     if search.obstacle:
@@ -111,9 +156,8 @@ def _advice_for(query: Unserved) -> Sliced[Advice]:
     if not search.has_served and (whole.fields or whole.reasons) and not _has_own_fields(branch, whole, query.order):
         return whole
     paths = ", ".join(sorted(map(path_text, paths_of(search.unserved)))[:SUGGESTED_FROM_MAX]) or "no field"
-    return Advice(
-        [f"Each branch of $or needs an index, and the one on {paths} has none", *branch.reasons], branch.fields
-    )
+    reason = f"Each branch of $or needs an index, and the one on {paths} has none"
+    return branch._replace(reasons=[reason, *branch.reasons])
 
 
 def _has_own_fields(branch: Advice, whole: Advice, order: Order) -> bool:
@@ -128,23 +172,22 @@ def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
     paths = list(map(own_path, fields))
     alike = [each for each in definitions if list(map(own_path, each.fields))[: len(paths)] == paths]
     is_declared = any(not other_directions(each, order) for each in alike)
+    lacks_records = bool(fields) and not _has_entry(fields[0], root)
+    conditions = [_without_value(fields[0])] if lacks_records and query.needs_values else []
     for definition in definitions:
         if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
-            return Advice([obstacle], () if is_declared else fields)
+            return Advice([obstacle]) if is_declared else Advice([obstacle, *conditions], fields, lacks_records)
     for definition in definitions:
         is_in_order = order.fields and order.place_in(definition) == 0 and has_own_filter(definition, root)
         if is_in_order and not _has_entry(definition.fields[0], root):
             reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
-            return Advice([reason], () if is_declared else fields)
-    if fields and query.needs_values and not _has_entry(fields[0], root):
-        reasons = [_without_value(fields[0])]
-    else:
-        reasons = [_missing_conversion(fields, root, order, prefix, definitions)]
+            return Advice([reason], () if is_declared else fields, lacks_records)
+    reasons = conditions or [_missing_conversion(fields, root, order, prefix, definitions)]
     for definition in definitions:
         if prefix.startswith(definition.prefix) and (reason := (yield from _mismatch(definition, root, order))):
             reasons = [reason, *reasons] if order.fields and not is_declared else [reasons[0] or reason]
             break
-    return Advice(list(filter(None, reasons)), fields)
+    return Advice(list(filter(None, reasons)), fields, lacks_records)
 
 
 def _mismatch(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:
@@ -219,7 +262,7 @@ def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
         yield 4_096 * len(root.parts)
         if values is not None and not values.has_null and values != ANY_VALUE:
             found.setdefault(own_path(field), (field, values))
-    last = [each if each.conversion else found.get(own_path(each), (each,))[0] for each in order.fields]
+    last = [_sort_field(each, found.get(own_path(each), (each,))[0]) for each in order.fields]
     last = last or [field for field, values in found.values() if not values.are_points][:1]
     taken = {own_path(each)[0] for each in last}
     equalities: list[IndexField] = []
@@ -229,6 +272,13 @@ def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
             equalities.append(field)
             taken.add(path[0])
     return [*equalities[: FIELDS_MAX - len(last)], *last]
+
+
+def _sort_field(written: IndexField, compared: IndexField) -> IndexField:
+    """Adds the filter's conversion to a sort field, if an index with it still gives the order."""
+    if written.conversion or compared.conversion not in IMPLIED_CONVERSIONS:
+        return written
+    return replace(compared, steps=written.steps)
 
 
 def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
@@ -245,10 +295,10 @@ def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
 
 def _command(advice: Advice, query: Unserved) -> str:
     name = re.sub(r"\W+", "_", "_".join(["by", *(each.path for each in advice.fields)]), flags=re.ASCII)[:64]
-    text = query.prefix.partition(b"{")[0].decode(errors="replace")
+    text = query.prefix.partition(b"{")[0].decode(errors="surrogateescape")  # invalid UTF-8 is then not printable
     words = ["--prefix", text] if text and text.isprintable() else []
     words += [word for field in advice.field_texts(query.order) for word in ("--field", field)]
-    return shlex.join(["ringhold", "index", "create", name, *words])
+    return shlex.join(["ringhold", "index", "create", unused_name(name, query.taken_names), *words])
 
 
 def advice_on(access: Access, root: Scope) -> str:
