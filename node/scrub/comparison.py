@@ -216,7 +216,7 @@ def first_record(difference: Difference) -> Bounds:
 class GroupComparison:
     """Compares the records that one scrub reads from one replica, so that this node does not read them twice."""
 
-    def __init__(self, comparison: ReplicaComparison, digest: RangeDigest, *, is_requested: bool) -> None:
+    def __init__(self, *, comparison: ReplicaComparison, digest: RangeDigest, is_requested: bool) -> None:
         self._comparison = comparison
         self._digest = digest
         self._is_requested = is_requested

@@ -57,7 +57,7 @@ def is_single_key(bounds: Bounds) -> bool:
 class RangeDigest:
     """The digest of the stored records within `bounds`, which grow as the range is read."""
 
-    def __init__(self, engine: Engine, group: int, state_machine: StateMachine) -> None:
+    def __init__(self, *, engine: Engine, group: int, state_machine: StateMachine) -> None:
         self._engine = engine
         self.group = group
         self.state_machine = state_machine
@@ -159,7 +159,7 @@ class LocalDigests:
         state_machine = self._replica_set.state_machines.get(group)
         if state_machine is None:
             raise NotCompared("there is no healthy replica")
-        digest = RangeDigest(self._engine, group, state_machine)
+        digest = RangeDigest(engine=self._engine, group=group, state_machine=state_machine)
         observers = self._observers.setdefault(group, [])
         observers.append(digest.follow)
         try:

@@ -347,7 +347,8 @@ class Scrubber:
             yield None
             return
         with self.comparison.digests.following(group) as digest:
-            compared = GroupComparison(self.comparison, digest, is_requested=scrub_pass is self._requested)
+            is_requested = scrub_pass is self._requested
+            compared = GroupComparison(comparison=self.comparison, digest=digest, is_requested=is_requested)
             yield compared
         scrub_pass.replicas_uncompared += compared.has_gaps
 
