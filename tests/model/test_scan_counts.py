@@ -1,11 +1,9 @@
 """A count that scans with a filter reads each record once, on all nodes at the same time."""
 
-import asyncio
-
 import pytest
 from model.cluster import client_of
 from model.test_planned_queries import store
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._core import page_calls
@@ -23,7 +21,7 @@ async def test_every_kind_of_selection_is_counted_across_pages():
     async with client_of(3, page_counted_max=3) as client:
         await store(client, DOCUMENTS)
         await client.set("r/{t}raw", "no JSON")
-        await asyncio.sleep(5)  # in virtual time, so that the followers have applied the writes
+        await pass_time(5)  # so that the followers have applied the writes
         assert await client.count(filter=EVEN) == 30
         assert await client.count(start="r/04", end="r/10", filter=EVEN) == 3
         assert await client.count(start="r/04", end="r/04", filter=EVEN) == 0
