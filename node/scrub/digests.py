@@ -29,8 +29,8 @@ RANGE_BYTES = 4 * MIB
 """A scrub compares once it has read this much, and a peer reads at most twice as much. Lower values cost more round
 trips; higher ones make the peer work for longer at a time."""
 
-SLICE_ROWS_MAX = 1_024
-SLICE_BYTES_MAX = MIB // 2
+SCAN_ROWS_MAX = 1_024
+SCAN_BYTES_MAX = MIB // 2
 
 REQUESTS_MAX = 16
 """Requests that a node serves at the same time. Further ones are refused, and go to another replica."""
@@ -97,11 +97,11 @@ class RangeDigest:
 
     def read_slice(self, end: bytes) -> None:
         """Extend the range towards `end`."""
-        rows = self._engine.scan(self.bounds.end, end, limit=SLICE_ROWS_MAX, bytes_max=SLICE_BYTES_MAX)
+        rows = self._engine.scan(self.bounds.end, end, limit=SCAN_ROWS_MAX, bytes_max=SCAN_BYTES_MAX)
         size = sum([len(stored) for _, stored in rows])
         if rows:
             self.extend(rows, size)
-        if len(rows) < SLICE_ROWS_MAX and size < SLICE_BYTES_MAX:
+        if len(rows) < SCAN_ROWS_MAX and size < SCAN_BYTES_MAX:
             self.bounds = Bounds(self.bounds.start, end)
 
     def seal(self) -> None:
