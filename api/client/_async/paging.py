@@ -1,7 +1,7 @@
 """Fetches the pages of scans, counts, bulk deletes and index listings."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
@@ -14,6 +14,7 @@ from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
     Reason,
+    RingholdError,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
@@ -26,6 +27,7 @@ from .._core.declared_indexes import (
     listing_of,
 )
 from .._core.pages import Pages
+from .._transport.channels import now_s
 from ..results import (
     ValueCount,
 )
@@ -42,10 +44,24 @@ PAUSE_S_MAX = 1.0
 
 
 async def next_page(sender: AsyncSender, pages: Pages, timeout_s: float) -> list[Any] | None:
-    call = sender.core.page(pages, timeout_s)
-    if call is None:
-        return None
-    return await sender.run(call)
+    async def fetch() -> list[Any] | None:
+        call = sender.core.page(pages, timeout_s)
+        return None if call is None else await sender.run(call)
+
+    return await fetch_and_resize(pages, fetch)
+
+
+async def fetch_and_resize(pages: Pages, fetch: Callable[[], Awaitable[list[Any] | None]]) -> list[Any] | None:
+    """Fetches one page, and adapts the size of the next one."""
+    began = now_s()
+    try:
+        items = await fetch()
+    except RingholdError as error:
+        if not pages.shrink(error):
+            raise
+        items = await fetch()
+    pages.resize(now_s() - began)
+    return items
 
 
 async def all_pages(sender: AsyncSender, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:

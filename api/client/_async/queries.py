@@ -16,7 +16,7 @@ from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_pat
 from ..results import QueryExplanation, Record
 from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults, Item
-from .paging import warn_of_moving_records
+from .paging import fetch_and_resize, warn_of_moving_records
 from .query_actions import AsyncActions
 
 if TYPE_CHECKING:
@@ -287,9 +287,11 @@ def check_names(method: str, options: Mapping[str, object], known: frozenset[str
 
 
 async def fetch_page(send: Send, pages: "QueryPages", diagnostics: AsyncDiagnostics) -> list[Any] | None:
-    if pages.next_request() is None:
+    async def fetch() -> list[Any] | None:
+        return None if pages.next_request() is None else await send(pages.request, pages.accept)
+
+    if (items := await fetch_and_resize(pages, fetch)) is None:
         return None
-    items: list[Any] = await send(pages.request, pages.accept)
     await diagnostics.relay(pages.new_warnings(), pages.request.order_by)
     await diagnostics.after_page(pages.request, items)
     return items

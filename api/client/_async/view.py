@@ -14,7 +14,17 @@ from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, Ringh
 from .._core import wire
 from .._core.call_rules import check_prefix, warn_of_doubled_view_prefix
 from .._core.declared_indexes import DeclaredIndex
-from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results, without_errors
+from .._core.value_codecs import (
+    CODECS,
+    Codec,
+    CodecName,
+    Decoded,
+    Model,
+    codec_of,
+    decoded_record,
+    decoded_results,
+    without_errors,
+)
 from .._core.wire import delete_range_request, start_of
 from ..operations import (
     AggregateOptions,
@@ -170,7 +180,7 @@ class AsyncView(Generic[Decoded]):
 
     def decoded(self, record: Record[Any]) -> Record[Decoded]:
         """Converts a record read through the client by removing the view's prefix and decoding the value."""
-        return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
+        return decoded_record(record, record.key.removeprefix(self.prefix), self._decode(record.key, record.value))
 
     def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
         """Returns what an update or a transaction writes. JSON keeps the parts of `stored` that have not changed."""

@@ -58,7 +58,7 @@ from .._core.declared_indexes import (
     warn_of_other_zones,
 )
 from .._core.earlier_nodes import needs_later_rules, require_later_rules
-from .._core.pages import Pages
+from .._core.pages import DEFAULT_PAGE_SIZE, Pages, page_budget_s
 from .._core.retry_groups import OperationResult
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, without_errors
 from .._core.wire import WatchedValue
@@ -738,7 +738,7 @@ class Client:
         descending: bool = False,
         with_records: bool = True,
         allow_partial: bool = False,
-        page_size: int = 200,
+        page_size: int = DEFAULT_PAGE_SIZE,
         page_token: str | None = None,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
@@ -760,6 +760,7 @@ class Client:
         * `allow_partial`: skips partitions that do not respond and lists them in the iterator's `missing_partitions`.
           By default, the iterator raises Incomplete.
         * `page_size`: the number of matches per request. Pages are fetched on demand, and `timeout` applies to each.
+          If you omit it, pages grow from 200 to 1,000 matches while they are small and arrive quickly.
         * `page_token`: the `next_page_token` of an identical query, to continue it in any process, or its
           `previous_page_token`, to get the preceding `limit` matches.
         * `consistency`: "stale" lets any replica answer. The iterator reports the lag in `behind_ms`.
@@ -771,6 +772,7 @@ class Client:
         pages = Pages(
             query=wire.with_filter(query, filter),
             page_size=page_size,
+            budget_s=page_budget_s(self._sender.core.config, page_timeout_s),
             limit=limit,
             consistency=consistency,
             descending=descending,
@@ -797,7 +799,7 @@ class Client:
         allow_scan: bool = False,
         hash_tag: Text | None = None,
         fields: Iterable[str] | None = None,
-        page_size: int = 200,
+        page_size: int = DEFAULT_PAGE_SIZE,
         page_token: str | None = None,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
@@ -821,10 +823,11 @@ class Client:
         self._sender.connections.check_usable()
         criteria = queries.criteria_of(filter, prefix, hash_tag, allow_scan)
         request = queries.query_request(criteria, order_by, fields)
-        pages = queries.QueryPages(
-            query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
-        )
         timeout_s = self._sender.core.call_timeout_s(timeout)
+        budget_s = page_budget_s(self._sender.core.config, timeout_s)
+        pages = queries.QueryPages(
+            query=request, page_size=page_size, budget_s=budget_s, limit=limit, offset=offset, consistency=consistency
+        )
         diagnostics = diagnostics_of(self, criteria, timeout)
         diagnostics.has_model = isinstance(filter, wire.CheckedFilter)
         diagnostics.may_sample = not (page_token or limit == 0 or pages.stale)
@@ -889,7 +892,7 @@ class Client:
         descending: bool = False,
         limit: int | None = None,
         allow_partial: bool = False,
-        page_size: int = 200,
+        page_size: int = DEFAULT_PAGE_SIZE,
         page_token: str | None = None,
         consistency: Consistency = "linearizable",
         segment: tuple[int, int] | None = None,
@@ -913,6 +916,7 @@ class Client:
         pages = Pages(
             query=wire.with_filter(wire.scan_request(prefix, wire.start_of(start, after), end, segment), filter),
             page_size=page_size,
+            budget_s=page_budget_s(self._sender.core.config, page_timeout_s),
             limit=limit,
             consistency=consistency,
             keys_only=keys_only,

@@ -47,7 +47,7 @@ from .._core.call_rules import values_in
 from .._core.declared_indexes import DeclaredIndex
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.query_pages import criteria_of, query_request
-from .._core.value_codecs import Codec, Model, decoded_results, without_errors
+from .._core.value_codecs import Codec, Model, decoded_record, decoded_results, without_errors
 from .._models.clock_gaps import warn_of_bound, warn_of_skipped
 from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._models.model_computed import indexes_with_computed
@@ -311,7 +311,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def decoded(self, record: Record[Any]) -> Record[Model, Key]:
         """Returns a record that the client has read under `key(…)` as the collection would."""
         value = self._keys.loaded(record.key, record.value)
-        return cast("Record[Model, Key]", replace(record, key=self._keys.own(record.key), value=value))
+        return decoded_record(record, self._keys.own(record.key), value)
 
     def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""

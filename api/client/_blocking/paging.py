@@ -2,7 +2,7 @@
 """Fetches the pages of scans, counts, bulk deletes and index listings."""
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
@@ -15,6 +15,7 @@ from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
     Reason,
+    RingholdError,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
@@ -27,6 +28,7 @@ from .._core.declared_indexes import (
     listing_of,
 )
 from .._core.pages import Pages
+from .._transport.channels import now_s
 from ..results import (
     ValueCount,
 )
@@ -43,10 +45,24 @@ PAUSE_S_MAX = 1.0
 
 
 def next_page(sender: Sender, pages: Pages, timeout_s: float) -> list[Any] | None:
-    call = sender.core.page(pages, timeout_s)
-    if call is None:
-        return None
-    return sender.run(call)
+    def fetch() -> list[Any] | None:
+        call = sender.core.page(pages, timeout_s)
+        return None if call is None else sender.run(call)
+
+    return fetch_and_resize(pages, fetch)
+
+
+def fetch_and_resize(pages: Pages, fetch: Callable[[], list[Any] | None]) -> list[Any] | None:
+    """Fetches one page, and adapts the size of the next one."""
+    began = now_s()
+    try:
+        items = fetch()
+    except RingholdError as error:
+        if not pages.shrink(error):
+            raise
+        items = fetch()
+    pages.resize(now_s() - began)
+    return items
 
 
 def all_pages(sender: Sender, request: Any, timeout: Duration | None) -> Iterator[Any]:

@@ -17,7 +17,7 @@ from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_pat
 from ..results import QueryExplanation, Record
 from .diagnostics import Diagnostics
 from .iterators import Item, Results
-from .paging import warn_of_moving_records
+from .paging import fetch_and_resize, warn_of_moving_records
 from .query_actions import Actions
 
 if TYPE_CHECKING:
@@ -288,9 +288,11 @@ def check_names(method: str, options: Mapping[str, object], known: frozenset[str
 
 
 def fetch_page(send: Send, pages: "QueryPages", diagnostics: Diagnostics) -> list[Any] | None:
-    if pages.next_request() is None:
+    def fetch() -> list[Any] | None:
+        return None if pages.next_request() is None else send(pages.request, pages.accept)
+
+    if (items := fetch_and_resize(pages, fetch)) is None:
         return None
-    items: list[Any] = send(pages.request, pages.accept)
     diagnostics.relay(pages.new_warnings(), pages.request.order_by)
     diagnostics.after_page(pages.request, items)
     return items

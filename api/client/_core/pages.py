@@ -14,7 +14,7 @@ in the opposite direction from there.
 from collections.abc import Callable, Sequence
 from copy import copy
 from functools import cache
-from itertools import dropwhile
+from itertools import chain, dropwhile
 from types import ModuleType
 from typing import Any, TypeAlias
 
@@ -23,11 +23,13 @@ from xxhash import xxh32_digest
 from ..._internal.arguments import check_bool, check_int, check_str
 from ..._internal.documents.json_forms import parse_token, token_text
 from ..._internal.wire.merge import VALUE_END, matches_in
-from ...errors import InvalidRequest, Reason
+from ...errors import InvalidRequest, Reason, RingholdError, number_in
+from ...limits import MIB
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
+from .config import ClientConfig
 from .earlier_patterns import remove_dialects
 
 Position: TypeAlias = tuple[bytes, bytes]
@@ -47,11 +49,36 @@ SELECTING_FIELDS = frozenset(
 """The other fields of a query may differ from page to page."""
 
 
+class DefaultPageSize(int):
+    """Distinguishes the default, which lets pages grow, from the same number passed by the application."""
+
+
+DEFAULT_PAGE_SIZE = DefaultPageSize(200)
+
+GROWN_PAGE_SIZE_MAX = 1_000
+"""The default of the nodes' `page_items_max`."""
+
+GROWN_PAGE_BYTES = MIB
+"""Stays well below `page_bytes_max`: each node reads up to that limit, and the merge discards the excess."""
+
+RESPONSE_BYTES_MAX = 4 * MIB
+
+GROWN_PAGE_S = 0.5
+"""Raising it saves round trips to distant nodes, and makes other queries wait longer on slow ones."""
+
+
+def page_budget_s(config: ClientConfig, timeout_s: float) -> float:
+    """Returns how long a grown page should take. Most of the timeout remains for retries."""
+    if config.message_bytes_max < RESPONSE_BYTES_MAX:  # later records may be larger than those seen so far
+        return 0.0
+    return min(GROWN_PAGE_S, timeout_s / 10, config.attempt_timeout_s / 2, config.bulk_attempt_timeout_s / 2)
+
+
 class Pages:
     """The state of one query: the next page token, the number of items left, and the missing partitions.
 
     `flags` are set in the query, such as `descending`. `behind_ms` is the maximum over the pages so far. It is None if
-    it is unknown for one of them.
+    it is unknown for one of them. With the default `page_size`, pages grow as long as they take less than `budget_s`.
     """
 
     _is_start_exact = False
@@ -62,6 +89,7 @@ class Pages:
         *,
         query: Any,
         page_size: int,
+        budget_s: float = 0.0,
         limit: int | None = None,
         consistency: Consistency = "linearizable",
         **flags: bool,
@@ -78,7 +106,12 @@ class Pages:
         self._left = None if limit is None else int(limit)
         self.is_unread_page = bool(limit)
         """Whether it has a limit, and has sent no request. Without a limit, an early token is a checkpoint."""
-        self._page_size = int(page_size)
+        self._page_size = self._page_size_min = int(page_size)
+        self._page_size_max = GROWN_PAGE_SIZE_MAX if type(page_size) is DefaultPageSize else self._page_size
+        self._budget_s = budget_s
+        self._last_matches: Sequence[tuple[bytes, bytes]] = ()
+        """Those of the last response, until `resize` has measured them."""
+        self._received = 0
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
         """A test of the client. An item that fails it does not count for the limit."""
@@ -177,12 +210,35 @@ class Pages:
             self.missing_partitions = tuple(sorted({*self.missing_partitions, *missing}))
         return items
 
+    def resize(self, took_s: float) -> None:
+        """Chooses the size of the next page from the duration and the bytes of the last one."""
+        matches, self._last_matches = self._last_matches, ()
+        self._page_size = self._page_size_min
+        if self._page_size_max == self._page_size_min or not matches or self._is_complete:
+            return
+        self._received += len(matches)
+        # Without a limit the caller may stop at any time, so reading ahead stays in proportion to what it has read.
+        wanted = max(self._received, self._left or 0)
+        within_bytes = len(matches) * GROWN_PAGE_BYTES // sum(map(len, chain.from_iterable(matches)))
+        within_time = int(len(matches) * self._budget_s / max(took_s, 1e-3))
+        self._page_size = max(self._page_size_min, min(wanted, within_bytes, within_time, self._page_size_max))
+
+    def shrink(self, error: RingholdError) -> bool:
+        """Returns to the initial size after a failure. Returns whether the page was refused only for having grown."""
+        has_grown = self._page_size > self._page_size_min
+        self._page_size = self._page_size_min
+        if not has_grown or error.reason != Reason.PAGE_LIMIT_TOO_LARGE:
+            return False
+        self._page_size_max = number_in(error.details, "limit") or self._page_size_min
+        return True
+
     def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
         stored_pages = _stored_pages()
         if merged is None and page.HasField("stored"):
             merged = matches_in(page.stored)
         if merged is None:
             return wire.items_of(self._query, page)
+        self._last_matches = merged
         items: list[Any] = stored_pages.stored_items(self._query, page, merged)
         return items
 

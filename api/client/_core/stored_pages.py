@@ -24,12 +24,9 @@ from ...errors import Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..results import Match, Record
 from . import wire
+from .value_codecs import INDEXES_SLOT, RecordDraft
 
 Content = TypeVar("Content")
-
-
-class RecordDraft(Generic[Content]):
-    __slots__ = Record.__slots__
 
 
 class MatchDraft(Generic[Content]):
@@ -49,7 +46,7 @@ def _decoded_on_demand(slot: Any) -> property:
     return property(indexes, store)
 
 
-Record.indexes = _decoded_on_demand(vars(Record)["indexes"])  # type: ignore[assignment, misc]
+Record.indexes = _decoded_on_demand(INDEXES_SLOT)  # type: ignore[assignment, misc]
 
 
 def stored_items(query: wire.PageRequest, page: wire.PageResponse, matches: Iterable[StoredMatch]) -> list[Any]:

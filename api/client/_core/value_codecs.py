@@ -5,7 +5,7 @@ There is none for pickle: reading a pickle runs code, so every writer of a key c
 
 import json
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from types import ModuleType
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
@@ -15,10 +15,23 @@ import msgspec
 from ..._internal.arguments import check_str, encodable_scalar, to_bytes, value_bytes
 from ..._internal.documents.json_values import encode_json
 from ...errors import BatchFailed, InvalidRequest, Reason, RingholdError
+from ...limits import KIB
 from ..results import Key, Record
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
+
+FAST_JSON_BYTES_MAX = 64 * KIB
+"""Larger values are left to `json`, because msgspec misreads some numbers of 100,000 digits."""
+
+INDEXES_SLOT = vars(Record)["indexes"]
+"""Gives access to a record's index entries without decoding them. See stored_pages.py."""
+
+
+class RecordDraft(Generic[Decoded]):
+    """A mutable object with the layout of a Record. Filling it in is much faster than the frozen constructor."""
+
+    __slots__ = Record.__slots__
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +61,23 @@ def validated_model(kind: Any, value: object) -> Any:
     return kind.model_validate_json(json.dumps(value))
 
 
+def decode_json(value: bytes) -> Any:
+    """A faster `json.loads`, with the same results and errors."""
+    if len(value) <= FAST_JSON_BYTES_MAX:
+        try:
+            return msgspec.json.decode(value)
+        except (ValueError, RecursionError):
+            pass  # `json` also accepts NaN, lone surrogates and UTF-16, and applications catch its errors
+    return json.loads(value)
+
+
 CodecName: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | ModuleType
 """A module, such as `json`, stands for its name."""
 
 CODECS: Mapping[str, Codec[Any]] = {
     "bytes": Codec(value_bytes, bytes),
     "text": Codec(lambda value: to_bytes("value", check_str("value", value)), bytes.decode),
-    "json": Codec(encode_json, json.loads),
+    "json": Codec(encode_json, decode_json),
     "msgpack": Codec(partial(msgspec.msgpack.encode, enc_hook=encodable_scalar), msgspec.msgpack.decode),
 }
 
@@ -69,6 +92,24 @@ def codec_of(codec: Codec[Any] | CodecName) -> Codec[Any]:
             Reason.ARGUMENT_INVALID, f"a codec is one of {', '.join(CODECS)}, or a Codec; not {name!r}"
         )
     return CODECS[name]
+
+
+def decoded_record(record: Record[Any, Any], key: Any, value: Any) -> Record[Any, Any]:
+    """Returns a copy with another key and value. `dataclasses.replace` takes longer than decoding the value."""
+    if type(record) is not Record:
+        return replace(record, key=key, value=value)
+    draft: Any = RecordDraft()
+    draft.key = key
+    draft.value = value
+    draft.version = record.version
+    draft.create_version = record.create_version
+    draft.indexes = INDEXES_SLOT.__get__(record)
+    draft.stale = record.stale
+    draft.behind_ms = record.behind_ms
+    draft.ttl_s = record.ttl_s
+    draft.__class__ = Record
+    decoded: Record[Any, Any] = draft
+    return decoded
 
 
 def decoded_results(

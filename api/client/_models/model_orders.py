@@ -95,6 +95,8 @@ class ModelOrder:
 
     def check_next(self, value: Any, key: bytes) -> None:
         """Raises ModelMismatch if the object of a result belongs before that of the last one."""
+        if not self._checked:
+            return
         shown = [comparable(next(shown_at(value, each.names))) for each in self._checked]
         place = [(False, None) if each is None or is_nan(each) else (True, each) for each in shown]
         last = self._last
