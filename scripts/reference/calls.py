@@ -46,9 +46,17 @@ def product_sources() -> list[str]:
 
 def calls_in(sources: Iterable[str]) -> Iterator[Call]:
     for source in sources:
-        for function in ast.walk(ast.parse(source)):
-            if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
-                yield from (Call(node, function) for node in ast.walk(function) if isinstance(node, ast.Call))
+        for function in functions_in(ast.parse(source)):
+            yield from (Call(node, function) for node in ast.walk(function) if isinstance(node, ast.Call))
+
+
+def functions_in(module: ast.Module) -> Iterator[ast.AST]:
+    """Skips expressions, which are most of a tree and cannot contain a `def`."""
+    nodes: list[ast.AST] = [module]
+    for node in nodes:
+        nodes += [child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr)]
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield node
 
 
 def last_name(expression: ast.expr) -> str:

@@ -10,7 +10,7 @@ from .markdown import code_list, table
 
 def metrics_table(sources: Iterable[str]) -> str:
     rows = {}
-    for call in calls_in(sources):
+    for call in calls_in(source for source in sources if "ringhold_" in source):
         kind = re.search("gauge|counter|histogram", last_name(call.node.func))
         if kind is None:
             continue
