@@ -202,10 +202,11 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 # In a variable, because `make --dry-run` runs every line that names $(MAKE).
 BUILD_SITE = $(MAKE) docs
 
+# Seed 0 belongs to `make test`.
 .PHONY: test-long
 test-long: installed ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
 	$(BUILD_SITE) & site=$$!; status=0; \
-	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py || status=$$?; \
+	$(PYTEST) --first-seed=1 --seeds=$$(($(CI_SEEDS) - 1)) tests/simulation/test_seeds.py || status=$$?; \
 	wait $$site && exit $$status
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS)
 

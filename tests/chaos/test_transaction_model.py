@@ -76,4 +76,5 @@ def test_transactions_are_strictly_serializable_while_nodes_are_killed(tmp_path)
     """A short run of `make durability`, with its clients of transactions."""
     tally = durability(tmp_path, "sqlite", rounds=2, seed=1, transactors=CLIENTS)
     assert not tally.wrong, "\n".join(tally.lines())
+    assert tally.acknowledged > 0
     assert "Porcupine has checked" in tally.transactions

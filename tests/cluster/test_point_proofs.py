@@ -85,9 +85,9 @@ def create_users(endpoints):
         return {"root": root} | {each.name: client.admin.create_user(each.name, roles=[each.name]) for each in roles}
 
 
-@pytest.mark.parametrize("points_per_phase", [3, pytest.param(6, marks=pytest.mark.exhaustive)])
-def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase):
-    """Each is restored into a real cluster. Every node is killed once, and the archiver three times."""
+@pytest.mark.parametrize(("points_per_phase", "stride"), [(3, 2), pytest.param(6, 1, marks=pytest.mark.exhaustive)])
+def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase, stride):
+    """Points are restored into a real cluster. Every node is killed once, and the archiver three times."""
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 1)
         with RecordedShop().running(endpoints_of(site.old)) as shop:
@@ -106,7 +106,7 @@ def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase):
         assert len({each.head.base for each in backup.list_series(site.destination)}) == 1, "there is a gap"
         states = set()
         before_s = 0
-        for point in site.points():
+        for point in site.points()[::stride]:
             options = backup.RestoreOptions(at=datetime.fromisoformat(time_text(point.created_ms)), overwrite=True)
             assert backup.run_restore(
                 site.target, backup.plan_restore(site.target, site.destination, options)
@@ -115,7 +115,7 @@ def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase):
             assert first_missing_s >= before_s, "it lacks a write that was acknowledged before it was asked for"
             before_s = point.created_ms / 1000
             states.add(first_missing_s)
-        assert len(states) > 10, "the writers have made no progress"
+        assert len(states) > 10 // stride, "the writers have made no progress"
 
 
 @pytest.mark.exhaustive

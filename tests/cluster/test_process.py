@@ -62,9 +62,20 @@ def connect(address: str) -> socket.socket:
     return opened
 
 
+OPTIMIZED_START = """
+import inspect
+from ringhold.__main__ import run
+from ringhold.node.process import startup
+
+exec(compile(inspect.getsource(startup), startup.__file__, "exec", optimize=1), vars(startup))
+run()
+"""
+"""Compiles one module as `python -O` does. The flag itself would recompile all 1,500, which takes ten seconds."""
+
+
 def test_a_node_does_not_run_without_its_checks(tmp_path: Path) -> None:
     """`python -O` removes assertions."""
-    command = [sys.executable, "-O", "-m", "ringhold", "serve", "--data-dir", str(tmp_path / "data")]
+    command = [sys.executable, "-P", "-c", OPTIMIZED_START, "serve", "--data-dir", str(tmp_path / "data")]
     ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert ended.returncode != 0
     assert "PYTHONOPTIMIZE" in ended.stderr

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.filterwarnings(
 
 SEEDS = range(30)
 SEEDS_BY_TIER = [
-    *SEEDS[:6],
-    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[6:]),
+    *SEEDS[:2],
+    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[2:]),
     *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(30, 130)),
 ]
 

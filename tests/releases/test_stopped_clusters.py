@@ -65,9 +65,19 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 
 @SOURCES
-@EACH_ENGINE
 @pytest.mark.parametrize(
-    ("version", "stored_level"), [(3, 2), pytest.param(4, 3, marks=pytest.mark.long), (5, 4), (6, 5)]
+    ("version", "stored_level", "engine"),
+    [
+        # CI opens each format, and the latest on both engines.
+        pytest.param(3, 2, "rocksdb", marks=pytest.mark.exhaustive),
+        pytest.param(3, 2, "sqlite", marks=pytest.mark.long),
+        pytest.param(4, 3, "rocksdb", marks=pytest.mark.long),
+        pytest.param(4, 3, "sqlite", marks=pytest.mark.exhaustive),
+        pytest.param(5, 4, "rocksdb", marks=pytest.mark.exhaustive),
+        pytest.param(5, 4, "sqlite", marks=pytest.mark.long),
+        (6, 5, "rocksdb"),
+        pytest.param(6, 5, "sqlite", marks=pytest.mark.long),
+    ],
 )
 def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
     """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""

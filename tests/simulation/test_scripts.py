@@ -20,6 +20,7 @@ def test_a_script_keeps_all_guarantees_and_takes_its_paths(script) -> None:
     assert [path for path, each in PATH_SCRIPTS.items() if each is script and not result.counts[path]] == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", BUG_SCRIPTS)
 def test_a_script_exposes_a_planted_bug(bug: str) -> None:
     """The first violation comes from the check that is meant to detect the bug."""

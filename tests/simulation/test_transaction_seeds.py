@@ -34,7 +34,8 @@ def test_a_script_keeps_all_guarantees(script):
 
 
 @pytest.mark.parametrize(
-    "bug", [pytest.param(bug, marks=() if bug in SHORT_TESTS else pytest.mark.long) for bug in TRANSACTION_SCRIPTS]
+    "bug",
+    [pytest.param(bug, marks=() if bug in SHORT_TESTS else pytest.mark.exhaustive) for bug in TRANSACTION_SCRIPTS],
 )
 def test_a_script_exposes_a_planted_bug(bug):
     """The first violation comes from a check that is meant to detect the bug."""

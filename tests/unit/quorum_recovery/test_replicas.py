@@ -94,10 +94,11 @@ async def write_while_links_fail(nodes: GroupsCluster, writer: Writer, rng: Rand
         await pass_time(rng.choice((0.0, 0.001, 0.004)))
 
 
+@pytest.mark.parametrize("seeds", [range(12), pytest.param(range(12, 40), marks=pytest.mark.exhaustive)])
 @virtual_time
-async def test_survivors_agree_and_keep_committed_entries() -> None:
+async def test_survivors_agree_and_keep_committed_entries(seeds: range) -> None:
     """All acknowledged writes survive if a majority does, otherwise all that a surviving node has applied."""
-    for seed in range(40):
+    for seed in seeds:
         await recover_random_survivors(Random(seed))
 
 
