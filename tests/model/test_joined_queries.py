@@ -4,11 +4,13 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 from datetime import date
+from uuid import UUID
 
 import pytest
+from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import RingholdError, Set
+from ringhold import Index, RingholdError, Set
 from ringhold.api._internal.wire import joining
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
@@ -76,6 +78,35 @@ async def test_each_member_gets_its_own_answer(way, monkeypatch):
         assert await pages_when_together(cluster, lambda value: query(client, value), VALUES) < most
         keys = {"with_records": False, "descending": True}
         assert await pages_when_together(cluster, lambda value: find(client, value, **keys), VALUES) < most
+
+
+class Order(BaseModel):
+    __indexes__ = tuple(Index(name, name) for name in ("city", "number", "customer"))
+    city: str
+    number: int
+    customer: UUID
+
+
+@pytest.mark.parametrize("coalesce", [True, False])
+@virtual_time
+async def test_a_collection_joins_strings_integers_and_uuids(coalesce):
+    """Each also finds the other spellings of its value."""
+    values = {
+        "city": ["a", "A", "}", "5"],
+        "number": [0, -1, 2**63 - 2, 2**63 - 1],
+        "customer": [UUID(int=0xABC + each) for each in range(4)],
+    }
+    async with shop(coalesce=coalesce) as (cluster, client):
+        orders = client.collection(Order, prefix="o")
+        await orders.ensure_indexes()
+        for at, (city, number, customer) in enumerate(zip(*values.values(), strict=True)):
+            await orders.set(f"{at}", Order(city=city, number=number, customer=customer))
+            respelled = {"city": city, "number": str(number), "customer": str(customer).upper()}
+            await client.set(f"o{at}-", json.dumps(respelled))
+        for field, some in values.items():
+            filters = [{field: each} for each in some]
+            assert len([each async for each in orders.query(filters[-1])]) == 2
+            assert await pages_when_together(cluster, orders.query, filters) < (0.3 if coalesce else 0.7)
 
 
 async def queries_per_request(cluster, client, latency_s):

@@ -7,6 +7,7 @@ nothing of this. A response that can't be divided with certainty is dropped. See
 import re
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
+from uuid import UUID
 
 from ...errors import Overloaded
 from ...limits import KIB
@@ -30,22 +31,34 @@ JOINED_FIELDS = frozenset(
 )
 """A request with any other field is sent alone, so that a new option is never joined by mistake."""
 
-_equality = re.compile(r'\{"([\w-]+)": ?(?:"([^"\\\x00-\x1f]*)"|(0|-?[1-9][0-9]{0,14}))\}').fullmatch
+_INTEGER = "0|-?[1-9][0-9]{0,18}"
+_OPERANDS = (
+    r'"(?P<text>[^"\\\x00-\x1f]*)"',
+    rf"(?P<integer>{_INTEGER})",
+    rf'\{{"\$numberDecimal":"(?P<decimal>{_INTEGER})"\}}',
+    r'\{"\$uuid":"(?P<uuid>[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})"\}',
+)
+"""Only canonical spellings, so that a page token can be computed without parsing the filter."""
+_VALUE_TYPES: dict[str, Callable[[str], Hashable]] = {"text": str, "integer": int, "decimal": int, "uuid": UUID}
+
+_equality = re.compile(r'\{"([\w-]+)": ?(\{"\$eq":)?(.+)(?(2)\})\}').fullmatch
+_operand = re.compile("|".join(_OPERANDS)).fullmatch
 
 
 class Member:
-    """A request for one `value`. Those with the same `shape` can be joined. `field` is that of a filter."""
+    """A request for one `value`. Those with the same `shape` can be joined. A filter has `field` and `operand`."""
 
     answer: tuple[Any, list[Any]] | None = None
     """Its response without items, and those. Unless it has that or a `refusal` when it is woken, it asks alone."""
     refusal: Overloaded | None = None
     wake: Callable[[], None] | None = None
 
-    def __init__(self, *, request: Any, shape: Hashable, value: bytes | str | int, field: str = "") -> None:
+    def __init__(self, *, request: Any, shape: Hashable, value: Hashable, field: str = "", operand: str = "") -> None:
         self.request = request
         self.shape = shape
         self.value = value
         self.field = field
+        self.operand = operand
 
     def has_only_joined_fields(self) -> bool:
         """The same for all of a shape."""
@@ -58,13 +71,7 @@ def member_of(request: Any, scope: Hashable) -> Member | None:
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None
     if isinstance(request, queries_pb2.QueryRequest):
-        if (found := _equality(request.criteria.filter)) is None:
-            return None
-        field, text, number = found.groups()
-        sort_id, request.sort_id = request.sort_id, b""
-        shape = scope, _without(request, request.criteria, "filter"), field, text is None
-        request.sort_id = sort_id
-        return Member(request=request, shape=shape, value=int(number) if text is None else text, field=field)
+        return _member_with_filter(request, scope)
     if not isinstance(request, kv_pb2.GetByIndexRequest):
         return None
     holder: Any = request
@@ -81,6 +88,20 @@ def member_of(request: Any, scope: Hashable) -> Member | None:
     return Member(request=request, shape=(scope, _without(request, holder, name), tag), value=value)
 
 
+def _member_with_filter(request: queries_pb2.QueryRequest, scope: Hashable) -> Member | None:
+    if (equality := _equality(request.criteria.filter)) is None:
+        return None
+    field, _, operand = equality.groups()
+    if (found := _operand(operand)) is None:
+        return None
+    kind = found.lastgroup
+    assert kind is not None, "each kind of operand has a named group"
+    sort_id, request.sort_id = request.sort_id, b""
+    shape = scope, _without(request, request.criteria, "filter"), field, kind
+    request.sort_id = sort_id
+    return Member(request=request, shape=shape, value=_VALUE_TYPES[kind](found[kind]), field=field, operand=operand)
+
+
 def _without(request: Any, holder: Any, name: str) -> Hashable:
     value = getattr(holder, name)
     setattr(holder, name, value[:0])
@@ -92,14 +113,14 @@ def _without(request: Any, holder: Any, name: str) -> Hashable:
 
 
 def joined_request(members: Sequence[Member], items_max: int) -> Any:
-    first, values = members[0], dict.fromkeys([each.value for each in members])
+    first, values = members[0], {each.value: each.operand for each in members}
     request = type(first.request)()
     request.CopyFrom(first.request)
     if isinstance(request, queries_pb2.QueryRequest):
         request.ClearField("sort_id")  # a sort from the first member's earlier attempt is too old for the others
     request.limit = min(items_max, FEW_MATCHES * (len(values) + 1))
     if first.field:
-        listed = ",".join(map(_operand, values))
+        listed = ",".join(values.values())
         request.criteria.filter = f'{{"{first.field}":{{"$in":[{listed}]}}}}'
         return request
     fields = request.select.fields
@@ -109,11 +130,6 @@ def joined_request(members: Sequence[Member], items_max: int) -> Any:
     for value in values:
         add().value = value
     return request
-
-
-def _operand(value: object) -> str:
-    """In canonical JSON. The text of a member has nothing to escape."""
-    return f'"{value}"' if isinstance(value, str) else repr(value)
 
 
 def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
@@ -136,8 +152,7 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
     by_value: dict[object, list[Any]] = {each.value: [] for each in members}
     values = _field_values(first, items) if first.field else _index_values(items, response.is_compound)
     for value, item in zip(values, items, strict=True):
-        # A record with an array is there once, for any number of members. And in Python, True equals 1.
-        if type(value) is not type(first.value) or value not in by_value:
+        if value not in by_value:  # such as an array, whose record is there once for any number of members
             return False
         by_value[value].append(item)
     response.ClearField("stored")
@@ -149,7 +164,8 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
         own.CopyFrom(response)
         own.examined = len(by_value[member.value])
         if first.field and own.first_page_token:
-            text = f'{{"{member.field}":{_operand(member.value)}}}'
+            name, _, condition = member.request.criteria.filter.partition(":")
+            text = f"{name}:{condition.lstrip()}"
             checksum = criteria_checksum(member.request, text, (), descending=False)
             own.first_page_token = page_token.encode(response.join_offer, checksum)
         member.answer = own, by_value[member.value]
@@ -168,12 +184,18 @@ def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
 
 
 def _field_values(member: Member, items: Sequence[Any]) -> list[Any]:
-    """As the nodes have read them. None for a record that can't be read in one step."""
-    from ..filters.parsing import parse_filter  # a program that only finds starts faster without it
+    """As the nodes have compared them. None for another type, and for a record that can't be read in one step."""
+    # A program that only calls `find` starts faster without these.
+    from ..filters.conditions import Compare
+    from ..filters.parsing import parse_filter
+    from ..values.comparisons import reading_of
 
-    read = parse_filter(f'{{"{member.field}":0}}').reader.read_at_once
+    equality = parse_filter(member.request.criteria.filter)
+    assert isinstance(equality.root, Compare)
+    read = equality.reader.read_at_once
+    convert = reading_of(equality.root.operand)
     texts = [_value_in(each[1]) if type(each) is tuple else each.value for each in items]
-    return [(read(text) or {}).get(member.field) for text in texts]
+    return [convert((read(text) or {}).get(member.field)) for text in texts]
 
 
 def _value_in(row: bytes) -> bytes:

@@ -29,9 +29,10 @@ from ringhold.node.storage.keyspace import leading_fields, make_pair
 def check_joined(text: str) -> None:
     """What is taken for an equality means the same to the parser, alone and joined."""
     if (member := member_of(QueryRequest(criteria={"filter": text}), None)) is not None:
-        record = json.dumps({member.field: member.value}, separators=(",", ":"), ensure_ascii=False)
+        record = json.dumps({member.field: member.value}, default=str)
         with suppress(InvalidRequest):
-            assert parse_filter(text).text == record
+            assert parse_filter(text).text == text.replace(f'{{"{member.field}": ', f'{{"{member.field}":', 1)
+            assert parse_filter(text).root.operand.value == member.value
             assert parse_filter(joined_request([member], 100).criteria.filter).matches(record.encode())
 
 

@@ -3,9 +3,10 @@
 Each has passed the admission, the rights and the rate limit by itself. See docs/internals/query-execution.md.
 
 Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
-`find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string
-or an integer. The index must not be unique or partial, or convert its first field. The user must be allowed to read all
-keys. Clients leave the coalescing to the gateway if the user has a rate limit.
+`find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string,
+an integer or a UUID. The index must not be unique or partial, and may convert its first field only for a `query` for
+numbers or UUIDs. The user must be allowed to read all keys. Clients leave the coalescing to the gateway if the user has
+a rate limit.
 
 Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
 cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/joining.py has the timing.
@@ -15,6 +16,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, TypeAlias
 
+from .....api._internal.filters.conditions import Compare, OneOf
 from .....api._internal.wire.joined_pages import Member, joined_request, member_of
 from .....api._internal.wire.joining import Party, Shape, observe
 from .....api._internal.wire.merge import matches_in
@@ -35,12 +37,22 @@ def may_be_joined(selection: Selection, asking: Asking) -> bool:
     plan, definition = selection.plan, selection.plan.definition
     if definition is not None and (definition.unique or definition.filter is not None):
         return False
-    if definition is not None and definition.fields[0].conversion is not None:  # values may share their entries
+    if definition is not None and definition.fields[0].conversion is not None and _may_share_entries(selection):
         return False
     if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
         return False
     is_enabled = asking.topology.feature_level >= SELECTION_LEVEL
     return is_enabled and bool(plan.spec.source.index) and asking.sees_all and not selection.has_tag
+
+
+def _may_share_entries(selection: Selection) -> bool:
+    """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
+    wanted = selection.plan.spec.test.filter
+    is_find = selection.criteria_prefix is None
+    if is_find or wanted is None or not isinstance(wanted.root, Compare | OneOf):
+        return True
+    operands = wanted.root.operands if isinstance(wanted.root, OneOf) else (wanted.root.operand,)
+    return any(isinstance(each.value, str) for each in operands)
 
 
 class Joins:
