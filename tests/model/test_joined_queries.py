@@ -96,7 +96,7 @@ async def test_a_collection_joins_strings_integers_and_uuids(coalesce):
         "number": [0, -1, 2**63 - 2, 2**63 - 1],
         "customer": [UUID(int=0xABC + each) for each in range(4)],
     }
-    async with shop(coalesce=coalesce) as (cluster, client):
+    async with shop(coalesce=coalesce, ask_leaders=coalesce) as (cluster, client):
         orders = client.collection(Order, prefix="o")
         await orders.ensure_indexes()
         for at, (city, number, customer) in enumerate(zip(*values.values(), strict=True)):

@@ -42,6 +42,7 @@ from .conditions import (
     paths_of,
 )
 from .documents import FieldReader
+from .equalities import Equality, equality_in
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 from .pattern_syntax import BadPattern
 from .patterns import Pattern, PatternTooCostly, parse_pattern, too_costly, within_work_limit
@@ -74,6 +75,7 @@ _LOGICAL = ("$and", "$or", "$nor")
 _LATER_OPERATORS = ("$size", "$type", "$regex", "$options", COMPILED)
 _OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not", *_LATER_OPERATORS)
 _OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
+_CONVERSIONS_BY_TYPE: dict[type, Conversion] = {Decimal: Conversion.NUMBER, UUID: Conversion.UUID}
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
 _LATEST = datetime.max.replace(tzinfo=UTC)
 _encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
@@ -86,13 +88,14 @@ class Filter:
     text: str
     root: Condition = field(compare=False, repr=False)
     reader: FieldReader = field(compare=False, repr=False)
-    transitions_bytes: int = field(compare=False, repr=False)
+    transitions_bytes: int = field(default=0, compare=False, repr=False)
     """How much of `text` is the transitions of zones with a name."""
-    is_long: bool = field(compare=False, repr=False)
+    is_long: bool = field(default=False, compare=False, repr=False)
     """Whether it is beyond the limits of version 0.3.0."""
-    has_later_operators: bool = field(compare=False, repr=False)
+    has_later_operators: bool = field(default=False, compare=False, repr=False)
     """Whether it has one that version 0.3.0 lacks."""
-    has_pattern: bool = field(compare=False, repr=False)
+    has_pattern: bool = field(default=False, compare=False, repr=False)
+    equality: Equality | None = field(default=None, compare=False, repr=False)
 
     @cached_property
     def test(self) -> Test:
@@ -205,8 +208,17 @@ def _parse(text: str) -> Filter:
 _shared_reader = lru_cache(maxsize=256)(FieldReader)
 
 # A parsed filter takes up to thirty times the memory of its text.
-_parse_short = lru_cache(maxsize=1_024)(_parse)
 _parse_long = lru_cache(maxsize=8)(_parse)
+
+
+@lru_cache(maxsize=1_024)
+def _parse_short(text: str) -> Filter:
+    if (equality := equality_in(text)) is None:
+        return _parse(text)
+    path = parse_field_path(equality.field)
+    operand = Operand(equality.value, _CONVERSIONS_BY_TYPE.get(type(equality.value)))
+    root = Compare(path, Operator.EQUAL, operand)
+    return Filter(equality.text, root, _shared_reader(frozenset([path])), equality=equality)
 
 
 def parse_json(text: str) -> Any:

@@ -4,14 +4,13 @@ The request is an ordinary one for any of the values, so all rights and limits a
 nothing of this. A response that can't be divided with certainty is dropped. See docs/internals/query-execution.md.
 """
 
-import re
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
-from uuid import UUID
 
 from ...errors import Overloaded
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
+from ..filters.equalities import Equality, equality_in
 from ..indexes.index_values import COMPOUND, TYPED_START, split_fields
 from . import page_token
 from .merge import VALUE_END
@@ -31,34 +30,21 @@ JOINED_FIELDS = frozenset(
 )
 """A request with any other field is sent alone, so that a new option is never joined by mistake."""
 
-_INTEGER = "0|-?[1-9][0-9]{0,18}"
-_OPERANDS = (
-    r'"(?P<text>[^"\\\x00-\x1f]*)"',
-    rf"(?P<integer>{_INTEGER})",
-    rf'\{{"\$numberDecimal":"(?P<decimal>{_INTEGER})"\}}',
-    r'\{"\$uuid":"(?P<uuid>[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})"\}',
-)
-"""Only canonical spellings, so that a page token can be computed without parsing the filter."""
-_VALUE_TYPES: dict[str, Callable[[str], Hashable]] = {"text": str, "integer": int, "decimal": int, "uuid": UUID}
-
-_equality = re.compile(r'\{"([\w-]+)": ?(\{"\$eq":)?(.+)(?(2)\})\}').fullmatch
-_operand = re.compile("|".join(_OPERANDS)).fullmatch
-
 
 class Member:
-    """A request for one `value`. Those with the same `shape` can be joined. A filter has `field` and `operand`."""
+    """A request for one `value`. Those with the same `shape` can be joined. `equality` is its filter, if any."""
 
     answer: tuple[Any, list[Any]] | None = None
     """Its response without items, and those. Unless it has that or a `refusal` when it is woken, it asks alone."""
     refusal: Overloaded | None = None
     wake: Callable[[], None] | None = None
 
-    def __init__(self, *, request: Any, shape: Hashable, value: Hashable, field: str = "", operand: str = "") -> None:
+    def __init__(self, *, request: Any, shape: Hashable, value: Hashable, equality: Equality | None = None) -> None:
         self.request = request
         self.shape = shape
         self.value = value
-        self.field = field
-        self.operand = operand
+        self.equality = equality
+        self.field = equality.field if equality else ""
 
     def has_only_joined_fields(self) -> bool:
         """The same for all of a shape."""
@@ -89,17 +75,12 @@ def member_of(request: Any, scope: Hashable) -> Member | None:
 
 
 def _member_with_filter(request: queries_pb2.QueryRequest, scope: Hashable) -> Member | None:
-    if (equality := _equality(request.criteria.filter)) is None:
+    if (equality := equality_in(request.criteria.filter)) is None:
         return None
-    field, _, operand = equality.groups()
-    if (found := _operand(operand)) is None:
-        return None
-    kind = found.lastgroup
-    assert kind is not None, "each kind of operand has a named group"
     sort_id, request.sort_id = request.sort_id, b""
-    shape = scope, _without(request, request.criteria, "filter"), field, kind
+    shape = scope, _without(request, request.criteria, "filter"), equality.field, type(equality.value)
     request.sort_id = sort_id
-    return Member(request=request, shape=shape, value=_VALUE_TYPES[kind](found[kind]), field=field, operand=operand)
+    return Member(request=request, shape=shape, value=equality.value, equality=equality)
 
 
 def _without(request: Any, holder: Any, name: str) -> Hashable:
@@ -113,14 +94,14 @@ def _without(request: Any, holder: Any, name: str) -> Hashable:
 
 
 def joined_request(members: Sequence[Member], items_max: int) -> Any:
-    first, values = members[0], {each.value: each.operand for each in members}
+    first, values = members[0], {each.value: each.equality for each in members}
     request = type(first.request)()
     request.CopyFrom(first.request)
     if isinstance(request, queries_pb2.QueryRequest):
         request.ClearField("sort_id")  # a sort from the first member's earlier attempt is too old for the others
     request.limit = min(items_max, FEW_MATCHES * (len(values) + 1))
     if first.field:
-        listed = ",".join(values.values())
+        listed = ",".join([each.operand for each in values.values() if each])
         request.criteria.filter = f'{{"{first.field}":{{"$in":[{listed}]}}}}'
         return request
     fields = request.select.fields
@@ -163,10 +144,8 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
         own = type(response)()
         own.CopyFrom(response)
         own.examined = len(by_value[member.value])
-        if first.field and own.first_page_token:
-            name, _, condition = member.request.criteria.filter.partition(":")
-            text = f"{name}:{condition.lstrip()}"
-            checksum = criteria_checksum(member.request, text, (), descending=False)
+        if member.equality and own.first_page_token:
+            checksum = criteria_checksum(member.request, member.equality.text, (), descending=False)
             own.first_page_token = page_token.encode(response.join_offer, checksum)
         member.answer = own, by_value[member.value]
     return len(fitting) == len(members)

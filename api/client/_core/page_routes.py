@@ -77,8 +77,11 @@ def equalities_in(text: str) -> dict[Path, Any]:
     >>> equalities_in('{"a": 1, "b": {"$gt": 2}, "$or": [{"c": 3}, {"c": 4}, {"d": {"$in": [5]}}]}')
     {('a',): 1, ('c',): 3, ('d',): 5}
     """
+    parsed = parse_filter(text or "{}")
+    if parsed.equality is not None:
+        return {(parsed.equality.field,): parsed.equality.value}
     found: dict[Path, list[Operand]] = {}
-    left = [parse_filter(text or "{}").root]
+    left = [parsed.root]
     for each in left:
         if isinstance(each, And | Or):
             left += each.parts

@@ -81,7 +81,7 @@ def all_of(parts: Sequence[Written]) -> Written:
 
 def _holds(steps: Sequence[Step], operators: Written, document: Written) -> bool:
     path = ".".join(step.names[0] for step in steps)
-    return parse_filter(_encode({path: operators}).decode()).matches(_encode(document))
+    return parse_filter(text_of({path: operators})).matches(_encode(document))
 
 
 def _holds_without(steps: Sequence[Step], operators: Written) -> bool:

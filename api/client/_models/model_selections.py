@@ -42,6 +42,7 @@ from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
+from .model_lookups import ModelLookup, lookup_in
 from .model_operands import (
     Serialized,
     is_form_unknown,
@@ -95,6 +96,7 @@ class ModelFilter:
     The part of a condition that an index in the `scope` may serve is sent as the model writes its field.
     For the same reason `sent` has the filters of partial indexes that follow from it.
     It leaves room for the stored condition `further` within the limits of a filter.
+    A `lookup` stands for the whole of a filter that an index serves.
     """
 
     def __init__(
@@ -104,6 +106,7 @@ class ModelFilter:
         given: Filter | None,
         scope: IndexScope | None = None,
         further: Written | None = None,
+        lookup: ModelLookup | None = None,
     ) -> None:
         self._model = model
         self._given = given
@@ -114,7 +117,7 @@ class ModelFilter:
         self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
         scope = scope or IndexScope(PartialFilters(model))
         self._partial_filters = scope.filters
-        whole = self._of_filter(checked_filter(given), scope)
+        whole = self._of_filter(checked_filter(given), scope) if lookup is None else _part_of(lookup)
         self._test = whole.test
         self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -122,6 +125,10 @@ class ModelFilter:
         self.written = whole.sent
         self.doubts = whole.doubts
         self._counts_exactly = whole.counts_exactly
+        if lookup is not None:
+            self.is_widened = False
+            self.sent: CheckedFilter | None = CheckedFilter(self._as_written.text)
+            return
         if not self._is_within_limits(whole.sent):
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
@@ -319,6 +326,12 @@ class ModelFilter:
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
 
 
+def _part_of(lookup: ModelLookup) -> Part:
+    written = lookup.written()
+    counts_exactly = lookup.doubts == [] or _equals_usual_values(lookup.value, [(lookup.field, lookup.value)])
+    return Part(lookup.test, written, written, lookup.doubts, None, written, counts_exactly)
+
+
 def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescriptor, Any]]) -> bool:
     """Whether it is an equality with integers, booleans or UUIDs. A stored value that equals one loads as no other."""
     operators = operators_of(condition)
@@ -425,7 +438,8 @@ class PlannedSelection:
         self._keys = keys
         self._order_by = order_by
         self._model = model = keys.model
-        self._given = written = checked_filter(given)
+        lookup = None if order_by else lookup_in(model, given)
+        self._given = written = checked_filter(given) if lookup is None else lookup.given
         narrowed = set(narrowed_paths(written)) if order_by else ()
         self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
         self.prefix = keys.indexed_prefix
@@ -433,12 +447,16 @@ class PlannedSelection:
             ObjectTests(model).of_filter(written)  # the shard key takes only checked values
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
-        narrowed = {*narrowed_paths(written), *self.order.paths[:1]}
+        narrowed = {*narrowed_paths(written), *self.order.paths[:1]} if lookup is None else set(written)
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
         indexes = list(_indexed_paths(model, covering, narrowed))
         self._indexed = {path for each in indexes for path in each.fields}
         further = self.order.condition
         texts = [text for each in indexes for text in each.filters]
+        if lookup is not None and indexes and not texts:
+            warn_of_case(model, lookup.field.path, lookup.value)
+            self.filter = ModelFilter(model=model, given=written, lookup=lookup)
+            return
         filters = PartialFilters(model, texts, frozenset(stored_conditions(further) if texts else ()))
         met = set(filters.met_by(written))
         filters = replace(filters, texts=[each for each in texts if each in met])

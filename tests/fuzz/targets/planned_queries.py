@@ -31,8 +31,8 @@ def check_joined(text: str) -> None:
     if (member := member_of(QueryRequest(criteria={"filter": text}), None)) is not None:
         record = json.dumps({member.field: member.value}, default=str)
         with suppress(InvalidRequest):
-            assert parse_filter(text).text == text.replace(f'{{"{member.field}": ', f'{{"{member.field}":', 1)
-            assert parse_filter(text).root.operand.value == member.value
+            general = parse_filter(" " + text)
+            assert (general.text, general.root) == (parse_filter(text).text, parse_filter(text).root)
             assert parse_filter(joined_request([member], 100).criteria.filter).matches(record.encode())
 
 

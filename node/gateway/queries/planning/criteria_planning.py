@@ -5,7 +5,7 @@ has a later one sends it instead of an answer. So an index that was ready before
 call pays for that while nothing changes. See docs/internals/query-execution.md.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from .....api._internal.filters.parsing import Filter, parse_filter
 from .....api._internal.indexes.index_definitions import FIRST_RULES
-from .....api._internal.indexes.index_values import join_fields
+from .....api._internal.indexes.index_values import encode_index_value, join_fields
 from .....api._internal.slicing import Sliced
 from .....api._internal.wire import positions
 from .....api._internal.wire.hash_tags import tag_of, tagged_key
@@ -33,13 +33,13 @@ from ....statemachine.catalog import READY
 from ....statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 from ....statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ....storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
-from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope
+from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import Unserved, needs_index, why_scanned
 from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null
 from .index_unions import branches_of, has_branches, united_part
 from .partitions import Reading, groups_of
-from .plan_cache import ranked
-from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, Plan, Probe, assumed_ids, not_ready
+from .plan_cache import FILTER_SHAPES_MAX, is_usual_text, ranked, serves_any_value
+from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, LookupPlan, Plan, Probe, assumed_ids, not_ready
 from .selection_ranges import bounds_of_keys, invalid
 from .sort_indexes import best_sort_index
 from .sort_planning import PlannedSort, SortOptions, before_sorts, is_for_lack_of_index, planned_sort, without_source
@@ -151,13 +151,12 @@ class CriteriaPlanning:
         user: Permissions | None,
         preferences: Preferences,
     ) -> None:
-        check_criteria(criteria, topology, limits)
+        parsed = check_criteria(criteria, topology, limits)
         order, choice, reading, self._sort = preferences
         self._feature_level = topology.feature_level
         has_unions = topology.feature_level >= UNIONS_LEVEL
         may_use_index = self._sort is not None and self._sort.may_use_index
         has_indexed_sorts = may_use_index and topology.feature_level >= INDEXED_SORTS_LEVEL
-        parsed = parse_filter(criteria.filter or "{}")
         self._wanted = Wanted(criteria, parsed, order, choice, user, has_unions, has_indexed_sorts)
         self._reading = reading or Reading()
         self._groups = asked_groups(criteria, topology)
@@ -171,6 +170,9 @@ class CriteriaPlanning:
     async def plan(self, catalog: KnownCatalog) -> QueryPlan:
         wanted = self._wanted
         self._version = catalog.version
+        shape = self._lookup_shape()
+        if (lookup := catalog.lookups.get(shape)) is not None and lookup.user is wanted.user:
+            return self._reuse(lookup, catalog)
         sort = None
         self._chosen = chosen = await with_pauses(choose(wanted, catalog, {**catalog.failed, **self._unready}))
         if self._sort is not None and (self._sort.read_by or is_for_lack_of_index(chosen)):
@@ -181,7 +183,42 @@ class CriteriaPlanning:
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
+        if shape is not None and isinstance(chosen, Choice):
+            self._remember(shape, chosen, planned, catalog)
         return planned if sort is None else _with_sort(planned, sort)
+
+    def _lookup_shape(self) -> Hashable:
+        """What decides the plan of an equality, besides the catalog and permissions. None if its plan is not cached."""
+        wanted = self._wanted
+        if (equality := wanted.filter.equality) is None or wanted.order != NO_ORDER or wanted.choice is not None:
+            return None
+        if self._is_catalog_current or (isinstance(equality.value, str) and not is_usual_text(equality.value)):
+            return None
+        user = wanted.user and wanted.user.user
+        return wanted.criteria.prefix, wanted.criteria.hash_tag, equality.field, type(equality.value), user
+
+    def _remember(self, shape: Hashable, chosen: Choice, planned: QueryPlan, catalog: KnownCatalog) -> None:
+        wanted = self._wanted
+        prefix = wanted.criteria.prefix
+        if prefix != chosen.known.definition.prefix or wanted.criteria.hash_tag:
+            return
+        if serves_any_value(chosen.access, [it.definition for it in catalog.by_prefix.on_key(prefix)], wanted.filter):
+            if len(catalog.lookups) >= FILTER_SHAPES_MAX:
+                catalog.lookups.clear()
+            catalog.lookups[shape] = LookupPlan(chosen.known, planned.plan, wanted.user, planned.hides_keys)
+
+    def _reuse(self, lookup: LookupPlan, catalog: KnownCatalog) -> QueryPlan:
+        wanted = self._wanted
+        assert wanted.filter.equality is not None, "only equalities have a shape"
+        known, (spec, _, definition, declared), _, hides_keys = lookup
+        value = encode_index_value(wanted.filter.equality.value)
+        bounds = equals_bounds(value)
+        access = Access(known.definition, (Values(((value, value + b"\x00"),)),))
+        self._chosen = Choice(known, access, [bounds])
+        spec = replace(spec, source=replace(spec.source, bounds=bounds), test=replace(spec.test, filter=wanted.filter))
+        plan = Plan(spec, self._groups, definition, declared)
+        why = partial(why_no_index, wanted, catalog, catalog.failed, is_scan=False)
+        return QueryPlan(plan, wanted.filter, access, known.token_id, hides_keys, why)
 
     @property
     def _may_sort_by_index(self) -> bool:
@@ -439,16 +476,18 @@ def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequen
     return spec
 
 
-def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: Limits) -> None:
-    """Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
+def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: Limits) -> Filter:
+    """Returns the parsed filter. Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
     if topology.feature_level < FILTERS_LEVEL:
         raise not_enabled(FILTERS_LEVEL, topology.feature_level)
-    check_notation_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
-    check_length_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
+    parsed = parse_filter(criteria.filter or "{}")
+    check_notation_enabled(parsed, topology.feature_level)
+    check_length_enabled(parsed, topology.feature_level)
     if len(criteria.prefix) > limits.key_bytes_max:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
     if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:
         raise invalid("a hash tag is the part of a key between its braces, without them")
+    return parsed
 
 
 def asked_groups(criteria: queries_pb2.Criteria, topology: Topology) -> Sequence[int]:

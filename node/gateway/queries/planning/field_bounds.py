@@ -62,7 +62,10 @@ class Values(msgspec.Struct, frozen=True):
     @property
     def are_points(self) -> bool:
         """Whether each span is one value, as for an equality."""
-        return all(end == start + b"\x00" for start, end in self.spans)
+        for start, end in self.spans:  # noqa: SIM110 - a generator would cost each query several times
+            if end != start + b"\x00":
+                return False
+        return True
 
     @property
     def points(self) -> list[bytes | None]:

@@ -140,9 +140,14 @@ class Access(NamedTuple):
     @property
     def whole_value(self) -> list[bytes | None] | None:
         """The stored value of each field, if all matches have the same entry."""
-        if not self.has_whole_values or any(each.count != 1 for each in self.selected):
+        if len(self.selected) < len(self.definition.fields):
             return None
-        return [each.points[0] for each in self.stored]
+        whole = []
+        for values in self.stored:
+            if values.count != 1 or not values.are_points:
+                return None
+            whole.append(None if values.has_null else values.spans[0][0])
+        return whole
 
     @property
     def merged_fields(self) -> int:

@@ -123,11 +123,15 @@ def shape_of(condition: Condition) -> Hashable:
     return condition
 
 
+def is_usual_text(value: str) -> bool:
+    return 0 < len(value) <= VALUE_BYTES_MAX // 4
+
+
 def _kind(operand: Operand) -> Hashable:
     """An operand at the edge of its type bounds an index less than others do, so it is a kind by itself."""
     match value := operand.value:
         case str():
-            is_usual = 0 < len(value) <= VALUE_BYTES_MAX // 4
+            is_usual = is_usual_text(value)
         case Decimal():
             is_usual = value.is_finite() and abs(value.adjusted()) < EXPONENT_MAX - 1
         case date():
@@ -141,6 +145,17 @@ def _plan_of(position: int, best: Access, candidates: Sequence[IndexDefinition],
     names = {path[0] for path in paths_of(wanted.root)}
     rivals = [at for at, each in enumerate(candidates) if at != position and _depends_on_values(each, names)]
     return ShapePlan(position, best, best.rank(), _sources_of(best, wanted), rivals)
+
+
+def serves_any_value(access: Access, indexes: Sequence[IndexDefinition], wanted: Filter) -> bool:
+    """Whether an equality selects just its encoded value in this index, as it would with any value of its type."""
+    definition = access.definition
+    assert isinstance(wanted.root, Compare), "the filter is an equality"
+    if len(definition.fields) > 1 or definition.descending or definition.filter is not None:
+        return False
+    if wanted.root.operand.conversion is not definition.fields[0].conversion or not access.has_whole_values:
+        return False
+    return not any(_depends_on_values(each, {wanted.root.path[0]}) for each in indexes if each is not definition)
 
 
 def _depends_on_values(definition: IndexDefinition, names: set[str]) -> bool:

@@ -1,6 +1,6 @@
 """What a gateway knows of the declared indexes, and the plans that it makes by that (planner.py)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import NamedTuple
 
 from .....api._internal.indexes.index_definitions import IndexDefinition
@@ -71,6 +71,18 @@ class Shape(NamedTuple):
     spec: QuerySpec
 
 
+class LookupPlan(NamedTuple):
+    """The plan of an equality, whose `spec` serves other values once it has their bounds and filter.
+
+    It holds only for this `user` object. A change of permissions makes a new one.
+    """
+
+    known: KnownIndex
+    plan: Plan
+    user: Permissions | None
+    hides_keys: bool
+
+
 class KnownCatalog:
     """The catalog that a partition has sent. The shapes that were planned by it are forgotten with it."""
 
@@ -85,6 +97,7 @@ class KnownCatalog:
         """By id. Only a later version can repair them."""
         self.request_shapes: dict[tuple[bytes, int], Shape] = {}
         self.filter_shapes = FilterShapes()
+        self.lookups: dict[Hashable, LookupPlan] = {}
 
 
 class Probe(NamedTuple):

@@ -1,0 +1,96 @@
+"""The direct translation of an equality gives what the general one does (P21)."""
+
+from dataclasses import dataclass
+from types import MappingProxyType
+from typing import Annotated, Literal
+from uuid import UUID, uuid4
+
+import pytest
+from pydantic import AfterValidator, BaseModel, Field, PlainSerializer
+
+from ringhold import Index, InvalidRequest, ModelMismatch
+from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api.client._models.model_lookups import lookup_in
+from ringhold.api.client._models.model_selections import PlannedSelection
+from ringhold.api.client._models.model_shards import keys_of
+
+VALUES = ["a", "5", '"\0', "\ud800", 0, 5, 10**30, UUID(int=5)]
+DIRECT = ["text", "optional", "default", "number", "id", "generated", "validated"]
+GENERAL = ["aliased", "serialized", "choice", "tags", "ratio", "fixed_id"]
+
+
+class Row(BaseModel):
+    __indexes__ = (
+        *(Index(each, each) for each in DIRECT + GENERAL),
+        Index("some", "partial", filter={"partial": 5}),
+    )
+    text: str
+    optional: int | None = None
+    default: str = "a"
+    number: int = 0
+    id: UUID
+    generated: UUID = Field(default_factory=uuid4)
+    validated: Annotated[str, AfterValidator(str.lower)]
+    aliased: str = Field(alias="other")
+    serialized: Annotated[int, PlainSerializer(lambda value: str(value))]  # noqa: PLW0108 - pydantic needs a signature
+    choice: Literal["a", "b"]
+    tags: list[str]
+    ratio: float
+    fixed_id: UUID = UUID(int=5)
+    partial: int
+    unindexed: int
+
+
+@dataclass
+class PlainRow:
+    __indexes__ = (Index("both", "text", "number"), Index("number", "number"), Index("id", "id"))
+    text: str
+    id: UUID
+    number: int = 5
+
+
+def translation(model, given):
+    try:
+        selection = PlannedSelection(keys=keys_of(model, b"r/", None, bytes), given=given)
+    except (ModelMismatch, InvalidRequest) as error:
+        return str(error)
+    wanted = selection.filter
+    return (
+        selection.criteria(),
+        selection.has_one_entry,
+        wanted.sent,
+        wanted.doubts,
+        wanted.is_widened,
+        wanted.divided(),
+    )
+
+
+@pytest.mark.filterwarnings("ignore::ringhold.RingholdWarning")
+@pytest.mark.parametrize("model", [Row, PlainRow])
+def test_both_translations_agree(model):
+    """Only a dict is translated directly."""
+    for name in [*model.__annotations__, "missing"]:
+        for value in VALUES:
+            assert translation(model, {name: value}) == translation(model, MappingProxyType({name: value}))
+
+
+def test_usual_fields_are_translated_directly():
+    assert [name for name in DIRECT + GENERAL if any(lookup_in(Row, {name: each}) for each in VALUES)] == DIRECT
+
+
+def test_a_value_of_another_type_is_compared_as_usual():
+    """A validator may return one."""
+    test = lookup_in(Row, {"number": 1}).test
+    assert [test(Row.model_construct(number=each)) for each in (1, 1.0, 2, True, None)] == [True] * 2 + [False] * 3
+
+
+@pytest.mark.parametrize("form", ['{"a":%s}', '{"a": %s}', '{"a":{"$eq":%s}}'])
+def test_an_equality_parses_as_with_the_general_parser(form):
+    """A leading space selects that parser."""
+    for operand in ('""', '"é}"', "0", "-7", "9" * 19, '{"$numberDecimal":"-70"}', f'{{"$uuid":"{UUID(int=171)}"}}'):
+        direct, general = parse_filter(form % operand), parse_filter(" " + form % operand)
+        assert direct.equality
+        assert not general.equality
+        assert (direct.text, repr(direct.root)) == (general.text, repr(general.root))
+        for value in ("", "é}", 0, False, "-70.0", -7, 2**300, UUID(int=171).hex, None, [0], {}):
+            assert direct.test_flat({"a": value}) == general.test_flat({"a": value})
