@@ -92,7 +92,7 @@ class BlockingChannel:
 
 
 class RequestAhead(NamedTuple):
-    """A first attempt of `run_all`."""
+    """A first attempt of `run_all` or `send_all`."""
 
     send: SendRequest
     sent_at: float
@@ -215,16 +215,17 @@ class BlockingConnections:
             if ahead is not None and ahead.in_flight.has_arrived(max(0.0, until - now_s())):
                 effect, ahead = self.handle(calls[at], self._event_of(ahead)), None
             rest = partial(finish, calls[at], effect, ahead)
-            only_reads_response = ahead is not None and isinstance(calls[at], OneAttempt)
-            outcomes[at] = (
-                rest if isinstance(effect, Finish | Fail) or only_reads_response or at == order[-1] else in_thread(rest)
-            )
+            outcomes[at] = rest if isinstance(effect, Finish | Fail) or at == order[-1] else in_thread(rest)
         found = {at: outcomes[at]() for at in reversed(order)}
         return [found[at] for at in range(len(calls))]
 
     def send_all(self, sends: Sequence[SendRequest]) -> list[Event]:
         """Sends the requests side by side, and returns the event of each."""
-        return self.run_all([cast("Call[Event]", OneAttempt(send)) for send in sends], self._end_attempt)
+        self.check_usable()
+        sent = [self._send_ahead(send) for send in sends]
+        unsent = [cast("Call[Event]", OneAttempt(send)) for send, ahead in zip(sends, sent, strict=True) if not ahead]
+        others = iter(self.run_all(unsent, self._end_attempt) if unsent else ())
+        return [self._event_of(ahead) if ahead else next(others) for ahead in sent]
 
     def _end_attempt(self, attempt: Call[Event]) -> Event:
         effect = self.start(attempt)

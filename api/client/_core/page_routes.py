@@ -95,6 +95,8 @@ def equalities_in(text: str) -> dict[Path, Any]:
 def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:
     known = context.claimed_paths
     if response.HasField("claims"):
+        if response.claims in list(known.get(criteria.prefix, {}).values()):
+            return
         if len(known) >= CLAIMED_INDEXES_MAX:
             known.clear()
         paths = tuple(map(names_of, response.claims.paths))
