@@ -7,6 +7,8 @@ call only closes its connection, which also cancels the request at the node.
 from math import inf
 from typing import Any
 
+from msgspec import Struct
+
 from ..._internal.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from .._core.calls import Event, SendRequest
 from .._core.config import ClientConfig
@@ -21,68 +23,55 @@ SIGNAL_DELAY_S_MAX = 0.5
 Its handler runs only after it."""
 
 
-class RequestInFlight:
+class RequestInFlight(Struct, kw_only=True, eq=False):
     """A request that is on its way. If `result` is not called, its connection closes when this is freed."""
 
-    __slots__ = ("_config", "_deadline", "_parse", "_pool", "_send", "_socket", "_watchdog")
-
-    def __init__(
-        self,
-        *,
-        pool: DirectPool,
-        send: SendRequest,
-        taken: DirectSocket,
-        parse: Any,
-        deadline: float,
-        config: ClientConfig,
-        watchdog: Watchdog,
-    ) -> None:
-        self._pool = pool
-        self._send = send
-        self._watchdog = watchdog
-        self._socket = taken
-        self._parse = parse
-        self._deadline = deadline
-        self._config = config
+    pool: DirectPool
+    send: SendRequest
+    taken: DirectSocket
+    parse: Any
+    deadline: float
+    config: ClientConfig
+    watchdog: Watchdog
 
     def has_arrived(self, seconds: float) -> bool:
         """Waits until the response begins to arrive. Returns False after `seconds`."""
-        return self._socket.wait_readable(seconds)
+        return self.taken.wait_readable(seconds)
 
     def result(self) -> Event:
         """Waits for the response or the error, until the timeout of the request."""
-        taken, is_reusable = self._socket, False
+        taken, is_reusable = self.taken, False
         try:
             event, is_reusable = self._receive(taken)
         except (OSError, InvalidFrame) as error:
             if not is_of_the_connection(error):
                 raise
-            self._pool.record_failure(self._send.address, taken)
+            self.pool.record_failure(self.send.address, taken)
             return connection_lost(error)
         else:
             return event
         finally:
             if is_reusable:
-                self._pool.give_back(self._send.address, taken)
+                self.pool.give_back(self.send.address, taken)
             else:
                 taken.close()
 
     def _receive(self, taken: DirectSocket) -> tuple[Event, bool]:
         """The event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
-        send, config = self._send, self._config
+        send, config = self.send, self.config
         now = began_at = now_s()
-        sent_at = received_at = self._deadline - send.timeout_s
+        sent_at = received_at = self.deadline - send.timeout_s
         pinged_at = inf
         is_ending = False
         step_s = min(SIGNAL_DELAY_S_MAX, PING_SHARE * send.silence_s)
         while True:
-            left_s = self._deadline - now
+            left_s = self.deadline - now
             wait_s = step_s if left_s > step_s else max(0.0, left_s)
             has_received = taken.wait_readable(wait_s) and taken.read()
             while has_received and (frame := taken.reader.take()) is not None:
                 number, kind, _, _, body = frame
                 if kind in (RESPONSE, ERROR) and number == taken.last_number:
-                    event = taken.event_of(kind, body, self._parse)
+                    event = taken.event_of(kind, body, self.parse)
                     return event, not is_ending
                 if kind == GOODBYE and number < taken.last_number:
                     return not_accepted("the node is closing it"), False
@@ -95,10 +84,10 @@ class RequestInFlight:
             quiet_s = now - received_at
             ping_age_s = inf if is_ending else now - pinged_at  # after its GOODBYE a node answers no PING
             # If this thread is late, a large response may wait in the socket. Reading it takes several steps.
-            is_late = now >= self._deadline and not (has_received and now < began_at + SIGNAL_DELAY_S_MAX)
+            is_late = now >= self.deadline and not (has_received and now < began_at + SIGNAL_DELAY_S_MAX)
             is_unheard = is_silent(send.silence_s, quiet_s=quiet_s, ping_age_s=ping_age_s)
-            if is_late or is_unheard or self._watchdog.is_cut_off(send, sent_at, now):
-                self._pool.record_failure(self._send.address, taken)
+            if is_late or is_unheard or self.watchdog.is_cut_off(send, sent_at, now):
+                self.pool.record_failure(self.send.address, taken)
                 return no_answer(), False
             if min(now - pinged_at, quiet_s - config.keepalive_s) >= config.keepalive_timeout_s:
                 raise ConnectionAbortedError("the node does not respond")
