@@ -154,6 +154,12 @@ def _equals(operand: Operand, value: Any) -> Sliced[bool]:
 
 def _flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
     """The comparisons of top-level fields that must all hold and need no pause: (name, test of one value, its work)."""
+    if isinstance(condition, Compare) and condition.operator is Operator.EQUAL and len(condition.path) == 1:
+        operand = condition.operand
+        if operand.has_order and operand.conversion is not Conversion.CASELESS:  # as below, but each lookup compiles it
+            read, wanted = reading_of(operand), {operand.value}
+            work = COMPARISON_WORK + (CONVERSION_WORK if operand.conversion else 0)
+            return [(condition.path[0], lambda value: read(value) in wanted, work)]
     comparisons = []
     for part in condition.parts if isinstance(condition, And) else (condition,):
         if isinstance(part, Compare | OneOf | Prefix) and len(part.path) == 1:

@@ -92,5 +92,6 @@ def test_an_equality_parses_as_with_the_general_parser(form):
         assert direct.equality
         assert not general.equality
         assert (direct.text, repr(direct.root)) == (general.text, repr(general.root))
+        listed = parse_filter(f'{{"a":{{"$in":[{operand}]}}}}')
         for value in ("", "é}", 0, False, "-70.0", -7, 2**300, UUID(int=171).hex, None, [0], {}):
-            assert direct.test_flat({"a": value}) == general.test_flat({"a": value})
+            assert direct.test_flat({"a": value}) == listed.test_flat({"a": value})
