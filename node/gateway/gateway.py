@@ -164,14 +164,7 @@ class Gateway:
         self.router = router = router_of(host)
         supervisor, factor = host.supervisor, host.timeout_factor
         self.observers = observers_of(host, self.local_queries)
-        self.coordinator = Coordinator(
-            router=router,
-            predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
-            topology=host.topology,
-            supervisor=supervisor,
-            rng=rng,
-            timeout_factor=factor,
-        )
+        self.coordinator = coordinator_of(host, router)
         self.submitter = Submitter(router=router, coordinator=self.coordinator)
         self.resolver = Resolver(
             router=router,
@@ -504,6 +497,17 @@ class Gateway:
         plan = make_plan(command, keys, lists, topology.partitions)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
         return outcome, header_of(partition, topology, log_time_ms)
+
+
+def coordinator_of(host: GatewayHost, router: Router) -> Coordinator:
+    return Coordinator(
+        router=router,
+        predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
+        topology=host.topology,
+        supervisor=host.supervisor,
+        rng=host.rng,
+        timeout_factor=host.timeout_factor,
+    )
 
 
 def observers_of(host: GatewayHost, local_queries: LocalQueries) -> Observers:
