@@ -8,8 +8,11 @@ from support.nodes import node_processes, run_ringhold, running_nodes, wait_unti
 from support.releases import FORMAT_2
 
 from ringhold import Client, CompareField, CompareNumber, Increment, Patch, Role, Set, Unsupported, __version__
+from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
+
+FORMAT = FEATURE_LEVEL + 1
 
 
 def ringhold(node, *arguments):
@@ -54,17 +57,17 @@ def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised
         for node in nodes[:going_back]:
             restart_with(cluster, node, None)
         raised = json.loads(ringhold(second, "cluster", "upgrade", "-o", "json").stdout)
-        assert (raised["feature_level_before"], raised["feature_level"]) == (1, 5)
-        assert formats_of(nodes) == [6, 6, 6]
-        assert f"feature level 6; version {__version__}" in ringhold(third, "status").stdout
-        assert "already 5" in ringhold(first, "cluster", "upgrade").stdout
+        assert (raised["feature_level_before"], raised["feature_level"]) == (1, FEATURE_LEVEL)
+        assert formats_of(nodes) == [FORMAT] * 3
+        assert f"feature level {FEATURE_LEVEL}; version {__version__}" in ringhold(third, "status").stdout
+        assert f"already {FEATURE_LEVEL}" in ringhold(first, "cluster", "upgrade").stdout
         cluster.wait_for_load()
 
         assert third.terminate() == 0
         third.release = FORMAT_2
         third.start()
         assert third.wait() != 0
-        assert "has storage format 7" in third.output
+        assert f"has storage format {FORMAT}" in third.output
         third.release = None
         third.start()
 
@@ -100,7 +103,7 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
     with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
-        assert formats_of(cluster.nodes) == [6, 6, 6]
+        assert formats_of(cluster.nodes) == [FORMAT] * 3
         founders, joining = cluster.nodes[:], cluster.add_node(FORMAT_2)
         wait_until(
             lambda: any("the node needs a newer release" in node.output for node in founders), "the node is refused"
@@ -110,7 +113,7 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         joining.release = None
         joining.start()
         cluster.wait_until_settled()
-        assert formats_of([joining]) == [6]
+        assert formats_of([joining]) == [FORMAT]
 
 
 @pytest.mark.exhaustive
