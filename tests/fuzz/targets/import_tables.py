@@ -56,8 +56,14 @@ def check(data: bytes) -> None:
             content = damaged(content, choices)
     if form is Format.CSV:
         options |= TYPE_OPTIONS[len(data) % len(TYPE_OPTIONS)]
+    check_rows(content, FileLayout(form, **options))
+    if not options["decimal_comma"]:
+        check_rows(content, FileLayout(form, **options, decimal_point=True))
+
+
+def check_rows(content: bytes, layout: FileLayout) -> None:
     with suppress(RowError):
-        found = imported(content, FileLayout(form, **options))
+        found = imported(content, layout)
         lines = [each.line for each in found]
         assert lines == sorted(set(lines))
         for each in found:
