@@ -59,6 +59,14 @@ def test_each_front_changes_only_what_it_is_given(shared_one, client, run):
         client.namespace("other/").rebuild_index("anew")
 
 
+def test_the_command_reports_and_cancels_a_failed_rebuild(client, run):
+    failed = run("index", "rebuild", "anew", "--field", "bad", "--wait")
+    assert failed.code == 1
+    assert b"the index stays as it was\nanew/1: " in failed.out
+    assert run("index", "rebuild", "anew", "--cancel").out == b"the rebuild of index anew is cancelled\n"
+    assert index_of(client).successor is None
+
+
 def test_earlier_rules_do_not_change_the_exit_code_of_doctor(client, run):
     client.create_index("a_first", prefix="anew/", fields=["a"], rules=1)
     findings = json.loads(run("doctor", "cluster", "-o", "json").out)["findings"]
