@@ -76,7 +76,7 @@ def all_commands() -> Iterator[Command]:
 
 def command_section(command: Command, shared: Sequence[Row]) -> str:
     text = paragraphs(f"### {command.name}", f"`{command.usage}`", command.description)
-    if own := command.arguments + [row for row in command.options if row not in shared]:
+    if own := [row for row in command.arguments + command.options if row not in shared]:
         text += table(("argument", "description"), own)
     if names := [row.name for row in command.options if row in shared]:
         text += paragraphs(f"[Shared options](#shared-options): {', '.join(names)}.")
@@ -89,13 +89,16 @@ def command_sections() -> str:
     commands = sorted(all_commands(), key=lambda command: (PANELS.index(command.panel), command.name))
     common = shared_rows(row for command in commands for row in command.common_options)
     shared = shared_rows(row for command in commands for row in command.options)
+    arguments = shared_rows(row for command in commands for row in command.arguments)
     text = paragraphs(
         "## Common options", "Every command that connects to a cluster accepts these options.", OFFLINE_OUTPUT
     )
     text += table(("option", "description"), common)
     text += paragraphs("## Shared options", "Each command below lists which of these options it accepts.")
     text += table(("option", "description"), shared)
+    text += paragraphs("## Shared arguments", "Unless a command describes them, its arguments have these meanings.")
+    text += table(("argument", "description"), arguments)
     for panel, members in groupby(commands, lambda command: command.panel):
         text += paragraphs(f"## Commands: {panel.lower()}")
-        text += "".join(command_section(command, shared) for command in members)
+        text += "".join(command_section(command, shared + arguments) for command in members)
     return text

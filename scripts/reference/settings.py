@@ -1,4 +1,4 @@
-"""The settings of a node, from the fields of NodeConfig."""
+"""The settings of a node, from the fields of NodeConfig. Those under `limits` are described in limits.md."""
 
 from itertools import groupby
 
@@ -8,7 +8,8 @@ from .markdown import code_list, table
 
 
 def settings_tables() -> str:
-    sections = groupby(described_settings().values(), lambda setting: setting.shown.section)
+    settings = [each for each in described_settings().values() if not each.name.startswith("limits.")]
+    sections = groupby(settings, lambda setting: setting.shown.section)
     head = ("setting", "default", "meaning")
     return "".join(table(head, map(setting_row, rows), section and f"### {section}") for section, rows in sections)
 
