@@ -21,6 +21,7 @@ from ..statemachine.contract import StateMachine
 from ..storage.checksums import HEADER_BYTES
 from ..storage.engine import Engine, Row
 from ..storage.keyspace import Bounds, Kind, kind_range
+from .group_checks import PORTION_BYTES_MAX, PORTION_ROWS_MAX
 from .node_checks import checksum_problem
 from .steps import LOOP_SHARE
 
@@ -28,9 +29,6 @@ RANGE_ROWS = 8_192
 RANGE_BYTES = 4 * MIB
 """A scrub compares once it has read this much, and a peer reads at most twice as much. Lower values cost more round
 trips; higher ones make the peer work for longer at a time."""
-
-SCAN_ROWS_MAX = 1_024
-SCAN_BYTES_MAX = MIB // 2
 
 REQUESTS_MAX = 16
 """Requests that a node serves at the same time. Further ones are refused, and go to another replica."""
@@ -97,11 +95,11 @@ class RangeDigest:
 
     def read_slice(self, end: bytes) -> None:
         """Extend the range towards `end`."""
-        rows = self._engine.scan(self.bounds.end, end, limit=SCAN_ROWS_MAX, bytes_max=SCAN_BYTES_MAX)
+        rows = self._engine.scan(self.bounds.end, end, limit=PORTION_ROWS_MAX, bytes_max=PORTION_BYTES_MAX)
         size = sum([len(stored) for _, stored in rows])
         if rows:
             self.extend(rows, size)
-        if len(rows) < SCAN_ROWS_MAX and size < SCAN_BYTES_MAX:
+        if len(rows) < PORTION_ROWS_MAX and size < PORTION_BYTES_MAX:
             self.bounds = Bounds(self.bounds.start, end)
 
     def seal(self) -> None:

@@ -34,7 +34,7 @@ REBUILDING = "rebuilding from another replica"
 @pytest.fixture(autouse=True)
 def small_ranges(monkeypatch):
     monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 2)
-    monkeypatch.setattr(digests, "SCAN_ROWS_MAX", 2)
+    monkeypatch.setattr(digests, "PORTION_ROWS_MAX", 2)
     monkeypatch.setattr(digests, "RANGE_ROWS", 4)
     monkeypatch.setattr(comparison, "RECHECK_S", 0.5)
 
