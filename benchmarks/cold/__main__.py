@@ -10,6 +10,7 @@ import asyncio
 import random
 import shlex
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -24,7 +25,6 @@ from ..__main__ import positive
 from ..copies.changes import Changes
 from ..copies.folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
 from ..copies.records import PER_CUSTOMER, PREFIX, Dataset, customer_of, key_of, order_of
-from ..copies.speed import unpack_release
 from ..errors import BenchmarkFailed
 from ..figures import Figure
 from ..machine import describe_machine
@@ -199,6 +199,11 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
+def unpack_release(folder: Path) -> None:
+    archive = subprocess.check_output(["git", "-C", Path(__file__).parents[2], "archive", RELEASE_COMMIT])
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+
+
 def main(arguments: Sequence[str]) -> int:
     """The exit code: 0 if everything was measured, even if a target was missed."""
     options = parse_arguments(arguments)
@@ -207,7 +212,7 @@ def main(arguments: Sequence[str]) -> int:
     folder = new_run_folder(options.folder, "cold")
     report = Report("cold", shlex.join(["python", "-m", "benchmarks.cold", *arguments]), describe_machine(folder))
     try:
-        release = made_once(options.folder / RELEASE_COMMIT, lambda folder: unpack_release(folder, RELEASE_COMMIT))
+        release = made_once(options.folder / RELEASE_COMMIT, unpack_release)
         for engine in options.engines:
             dataset = Dataset(engine, options.records, PARTITIONS, nodes=NODES)
             loaded = loaded_folder(options.folder, dataset, progress, release)

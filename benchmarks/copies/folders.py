@@ -39,16 +39,20 @@ def new_run_folder(parent: Path, name: str) -> Path:
     return folder
 
 
-def node_options(dataset: Dataset) -> list[str]:
+def node_options(dataset: Dataset, memory_bytes: int = MEMORY_BYTES) -> list[str]:
     """Except for their memory, partitions and logs, the nodes have the default settings."""
-    options = ["--memory-bytes", str(MEMORY_BYTES), "--partitions", str(dataset.partitions)]
+    options = ["--memory-bytes", str(memory_bytes), "--partitions", str(dataset.partitions)]
     return [*options, "--log-level", "info", "--log-format", "json"]
 
 
 def cluster_in(
-    folder: Path, dataset: Dataset, source: Path | None = None, environment: Mapping[str, str] | None = None
+    folder: Path,
+    dataset: Dataset,
+    source: Path | None = None,
+    environment: Mapping[str, str] | None = None,
+    memory_bytes: int = MEMORY_BYTES,
 ) -> Cluster:
-    options = node_options(dataset)
+    options = node_options(dataset, memory_bytes)
     return Cluster(folder, dataset.engine, source, nodes=dataset.nodes, options=options, environment=environment)
 
 

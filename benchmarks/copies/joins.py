@@ -40,8 +40,8 @@ class Joinable:
 
 
 @asynccontextmanager
-async def ringhold_in(folder: Path, dataset: Dataset, source: Path | None) -> AsyncIterator[Joinable]:
-    with cluster_in(folder, dataset, source, UNSCRUBBED) as cluster:
+async def ringhold_in(folder: Path, dataset: Dataset, memory_bytes: int) -> AsyncIterator[Joinable]:
+    with cluster_in(folder, dataset, environment=UNSCRUBBED, memory_bytes=memory_bytes) as cluster:
         cluster.wait_until_ready()
         async with AsyncClient(cluster.addresses, timeout=30.0, config=UNCOALESCED) as client:
             changes = Changes(cluster, client)

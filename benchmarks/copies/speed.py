@@ -1,4 +1,4 @@
-"""`python -m benchmarks.copies.speed`: how fast replicas are copied, beside release 0.4.0 and MongoDB's initial sync.
+"""`python -m benchmarks.copies.speed`: how fast replicas are copied as table files, as rows, and by MongoDB.
 
 Two servers have the drill's records, and a third one joins, so a write needs two servers before and after. A copy lasts
 from the first beginning to the last completion in the new server's log. In `idle` there are no clients, in `bystander`
@@ -21,6 +21,8 @@ from itertools import product
 from pathlib import Path
 from statistics import median
 
+from ringhold.api.limits import MIB
+
 from .. import mongodb
 from ..__main__ import positive
 from ..errors import BenchmarkFailed
@@ -31,17 +33,17 @@ from ..report import Report, progress_printer, wide_console
 from ..servers import TICKS_PER_S, Servers
 from ..steady_load import Latencies, frequent_failures
 from .changes import name_of
-from .folders import add_folder_option, copy_folder, delete_data, loaded_folder, made_once, new_run_folder
+from .folders import MEMORY_BYTES, add_folder_option, copy_folder, delete_data, loaded_folder, new_run_folder
 from .joins import Joinable, loaded_mongodb_folder, mongodb_in, ringhold_in
 from .logs import Copies
 from .records import SMALL_BYTES, Dataset
 
 SLOWDOWN_TARGET = 3.0
-RELEASE = "0.4.0"
-RELEASE_COMMIT = "92a996a7"
-JOIN_SPEEDUP_TARGET = 3.0
+JOIN_SPEEDUP_TARGET = 2.0
 LOOP_SAVING_TARGET = 5.0
-SYSTEMS = ("rocksdb", f"rocksdb-{RELEASE}", "sqlite", f"sqlite-{RELEASE}", "mongodb")
+SYSTEMS = ("rocksdb", "rocksdb-rows", "sqlite", "mongodb")
+ROWS_MEMORY_BYTES = 383 * MIB
+"""For `rocksdb-rows`: the largest memory budget that has no room for a child process to write table files."""
 VARIANTS = ("idle", "bystander", "writers")
 BYSTANDER_PER_S = 200.0
 WARM_UP_S = 2.0
@@ -189,21 +191,15 @@ def profiled(servers: Servers) -> Iterator[None]:
             profiler.wait()
 
 
-def unpack_release(folder: Path, commit: str = RELEASE_COMMIT) -> None:
-    archive = subprocess.check_output(["git", "-C", Path(__file__).parents[2], "archive", commit])
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-
-
 def run_once(name: str, variant: str, folder: Path, options: argparse.Namespace, progress: Progress) -> Run:
-    engine, _, version = name.partition("-")
+    engine = name.removesuffix("-rows")
     dataset = Dataset(engine, options.records, options.partitions, nodes=2)
     if engine == "mongodb":
         loaded = loaded_mongodb_folder(options.folder, dataset)
         started = mongodb_in(folder, dataset)
     else:
-        release = made_once(options.folder / RELEASE_COMMIT, unpack_release)
-        loaded = loaded_folder(options.folder, dataset, progress, release)  # both versions copy the same files
-        started = ringhold_in(folder, dataset, release if version else None)
+        loaded = loaded_folder(options.folder, dataset, progress)
+        started = ringhold_in(folder, dataset, MEMORY_BYTES if name == engine else ROWS_MEMORY_BYTES)
     run = Run(name, variant, options.records)
 
     async def start_and_measure() -> None:
@@ -222,9 +218,9 @@ def figures_of(runs: Sequence[Run]) -> Iterator[Figure]:
     """Medians of the ratios within each round. There is none for a system that did not catch up in some round."""
     for engine, variant in product(("rocksdb", "sqlite"), VARIANTS):
         own = [run for run in runs if (run.system, run.variant) == (engine, variant)]
-        released = [run for run in runs if (run.system, run.variant) == (f"{engine}-{RELEASE}", variant)]
-        if engine == "rocksdb" and own and released and all(run.copy_s for run in own + released):
-            yield gain_of(variant, list(zip(released, own, strict=False)))
+        by_rows = [run for run in runs if (run.system, run.variant) == (f"{engine}-rows", variant)]
+        if own and by_rows and all(run.copy_s for run in own + by_rows):
+            yield gain_of(variant, list(zip(by_rows, own, strict=False)))
         if variant == "bystander" and own and all(run.p99_during_ms for run in own):
             ratio = median(run.p99_during_ms / run.p99_before_ms for run in own)
             title = f"p99 of a bystander during a copy ÷ before, {engine}"
@@ -234,11 +230,11 @@ def figures_of(runs: Sequence[Run]) -> Iterator[Figure]:
 def gain_of(variant: str, pairs: Sequence[tuple[Run, Run]]) -> Figure:
     """What table files gain on rocksdb. Only without clients is the CPU time of the event loops spent on the copy."""
     if variant == "idle":
-        ratio = median(old.copying_loop_cpu_s / new.copying_loop_cpu_s for old, new in pairs)
-        title = f"CPU time of the event loops without idle work, {RELEASE} ÷ now, rocksdb"
+        ratio = median(rows.copying_loop_cpu_s / tables.copying_loop_cpu_s for rows, tables in pairs)
+        title = "CPU time of the event loops without idle work, rows ÷ table files, rocksdb"
         return Figure("loop_saving", title, ratio, "", LOOP_SAVING_TARGET, is_at_least=True)
-    ratio = median(old.join_s / new.join_s for old, new in pairs)
-    title = f"Duration of a join, {RELEASE} ÷ now, rocksdb, {variant}"
+    ratio = median(rows.join_s / tables.join_s for rows, tables in pairs)
+    title = f"Duration of a join, rows ÷ table files, rocksdb, {variant}"
     return Figure(f"speedup_{variant}", title, ratio, "", JOIN_SPEEDUP_TARGET, is_at_least=True)
 
 

@@ -77,12 +77,12 @@ def test_copies_are_counted_from_the_log(tmp_path: Path) -> None:
 
 
 def test_a_copy_that_did_not_end_has_no_ratio() -> None:
-    """The others are compared with the release on the same engine."""
+    """The others are compared with rows on the same engine."""
     times = {"writers": (5.0, 30.0), "bystander": (5.0, None)}
     runs = [
         Run(system, variant, 1, copy_s=seconds, join_s=seconds)
         for variant, pair in times.items()
-        for system, seconds in zip(("rocksdb", "rocksdb-0.4.0"), pair, strict=True)
+        for system, seconds in zip(("rocksdb", "rocksdb-rows"), pair, strict=True)
     ]
     figures = figures_of(runs)
     assert [(each.name, each.value, each.is_reached) for each in figures] == [("speedup_writers", 6.0, True)]
