@@ -19,6 +19,7 @@ from ..raft.standing import Standing
 from ..replication.pacer import FACTOR_MIN
 from ..replication.replication import Replication
 from ..snapshots import table_walk
+from ..snapshots.export_policy import may_begin_export
 from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
 
 INTERVAL_S = 4.0
@@ -82,6 +83,7 @@ class SnapshotAdvisor:
     ) -> None:
         self._settings = context.settings
         self._clock = context.clock
+        self._replication = replication
         self._replica_set = replication.replica_set
         self._traffic = replication.transfers.traffic
         self._reserve = replication.admission.reserve
@@ -101,7 +103,7 @@ class SnapshotAdvisor:
             for peer, lags in after.items():
                 quicker = quicker_by_snapshot(before.get(peer, {}), lags, now - began_at, self._bytes_per_s)
                 for group, bytes_per_s in quicker.items():
-                    if self._sends_tables(lags[group]):
+                    if self._sends_tables(group, lags[group]):
                         await self._advise(group, peer, bytes_per_s)
             before, began_at = after, now
 
@@ -119,8 +121,10 @@ class SnapshotAdvisor:
                     lags[peer][group] = Lag(missed_bytes, self._replica_set.disk_bytes(group))
         return lags
 
-    def _sends_tables(self, lag: Lag) -> bool:
-        return self._replica_set.engine.tables is not None and lag.disk_bytes >= table_walk.REPLICA_BYTES_MIN
+    def _sends_tables(self, group: int, lag: Lag) -> bool:
+        if self._replica_set.engine.tables is None or lag.disk_bytes < table_walk.REPLICA_BYTES_MIN:
+            return False
+        return may_begin_export(self._replication, group)
 
     def _is_safe(self, group: int, peer: str) -> bool:
         """Whether the group can do without the peer's rows, and writes will not outrun the snapshot."""

@@ -1,8 +1,8 @@
 """Cuts the chunks of a group that changes meanwhile, so that its copy is the state at the end.
 
 The invariant: after all chunks so far, the target has the current row of each key that the walk has passed and that is
-not noted as changed, and no row of a key that the walk has not passed. Each chunk is read in one callback, so a copy
-keeps no engine view open, and needs no log before its last chunk. Pure. See docs/internals/consensus.md.
+not noted as changed or held, and no row of a key that the walk has not passed. Each chunk is read in one callback, so a
+copy keeps no engine view open, and needs no log before its last chunk. Pure. See docs/internals/consensus.md.
 """
 
 from collections import deque
@@ -61,7 +61,7 @@ class LiveCopy:
             within = [(max(start, deleted_start), min(end, deleted_end)) for start, end in self._ranges.items()]
             self._deleted_ranges += [(start, end) for start, end in within if start < end]
             if self._tables:
-                self._tables.note_deleted_range(deleted_start, deleted_end)
+                self._tables.note_deleted_range(deleted_start, deleted_end, self.changed)
         behind = ahead = 0.0
         for key, value in batch.changes.items():
             if key[:PREFIX_BYTES] not in self._ranges:
@@ -82,7 +82,12 @@ class LiveCopy:
         """Whether `next_chunk` can be called, in the same callback. If not, a table is being written: ask again."""
         if self._tables is None or self._lost or self.changed.is_due:
             return True
-        return self._tables.prepare(self.walk)
+        return self._tables.prepare(self.walk, self.changed)
+
+    def abandon_export(self, reason: str) -> None:
+        """Release the checkpoint, if there is one, and continue with rows."""
+        if self._tables:
+            self._tables.fail(reason, self.changed)
 
     def next_chunk(self) -> SnapshotChunk:
         """Raises Damaged, after which the copy can't go on."""

@@ -6,6 +6,7 @@ sent, so that damage is detected here and does not spread. See docs/internals/co
 
 import random
 from dataclasses import dataclass, field
+from functools import partial
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
@@ -17,6 +18,7 @@ from ..storage.checksums import Damaged
 from ..storage.engine import ViewClosed, WriteBatch
 from . import table_walk
 from .brake import Brake
+from .export_policy import has_room_for_checkpoints, may_begin_export
 from .live_copy import LiveCopy
 from .precedence import Precedence
 from .race import Race
@@ -79,6 +81,7 @@ class SnapshotSource:
         warn: EventLog,
     ) -> None:
         """`changed_bytes_max` is the memory for the changed keys of all copies."""
+        self._replication = replication
         self._replica_set = replication.replica_set
         self._write_loop = replication.write_loop
         self._precedence = Precedence(replication)
@@ -102,12 +105,14 @@ class SnapshotSource:
         return sum(served.brake.has_priority or served.race.is_outrun for served in self._copies.values())
 
     async def run(self) -> None:
-        """Close copies that were not resumed in time, until cancelled."""
+        """Close copies that were not resumed in time, and checkpoints that fill the disk, until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             for served in list(self._copies.values()):
                 if served.kept_until is not None and self._clock.now() >= served.kept_until:
                     self._close(served, "it was not resumed in time")
+                elif isinstance(served.copy, LiveCopy) and not has_room_for_checkpoints(self._replication):
+                    served.copy.abandon_export("the disk has no room for the files that a checkpoint pins")
 
     def close(self) -> None:
         """Close all copies and refuse further requests."""
@@ -241,7 +246,8 @@ class SnapshotSource:
         def report_failure(reason: str) -> None:
             self._warn("snapshot_table_failed", group=group, reason=reason)
 
-        return TableWalk(tables=engine.tables, now=self._clock.now, report_failure=report_failure)
+        may_begin = partial(may_begin_export, self._replication, group)
+        return TableWalk(tables=engine.tables, may_begin=may_begin, now=self._clock.now, report_failure=report_failure)
 
     def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
         """Raises SnapshotRefused if a new copy must wait. A repair never waits for outrun moves, which may not end."""

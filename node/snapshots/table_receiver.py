@@ -6,7 +6,7 @@ from ..storage.keyspace import PREFIX_BYTES
 from ..storage.tables import TableImport, TablePart, Tables
 
 SYNC_S_MAX = 0.02
-"""A target with slower syncs asks for rows. Ingesting a table blocks the event loop for about three syncs."""
+"""A node with slower syncs uses rows. An ingestion blocks its event loop for about three syncs, a checkpoint seven."""
 
 
 class TableReceiver:

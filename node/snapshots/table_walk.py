@@ -30,10 +30,18 @@ little, and so that the rows soon reach any damage that has stopped the table.""
 
 
 class TableWalk:
-    """`report_failure` gets the reason why rows are sent instead of a table."""
+    """`may_begin` is asked before each export. `report_failure` gets the reason why one has failed."""
 
-    def __init__(self, *, tables: Tables, now: Callable[[], float], report_failure: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        *,
+        tables: Tables,
+        may_begin: Callable[[], bool],
+        now: Callable[[], float],
+        report_failure: Callable[[str], None],
+    ) -> None:
         self._tables = tables
+        self._may_begin = may_begin
         self._now = now
         self._report_failure = report_failure
         self._export: TableExport | None = None
@@ -43,7 +51,7 @@ class TableWalk:
         self._chunks_to_skip = 0
         self._pause_chunks = FIRST_PAUSE_CHUNKS
         self.held = ChangedKeys()
-        """Keys that have changed since the table was begun. It may have their old rows, so they are sent after it."""
+        """Keys changed since the export began. Its tables may have their old rows, so they are sent after it."""
 
     @property
     def is_waiting(self) -> bool:
@@ -51,18 +59,19 @@ class TableWalk:
         return self._export is not None and self._part is None
 
     def note_key(self, key: bytes, chunks: float) -> None:
-        """Note a write ahead of the walk. Where the table will end is not known yet."""
+        """Note a write ahead of the walk. Where the export will end is not known yet."""
         if key < self._range[1]:
             self.held.add(key, chunks)
 
-    def note_deleted_range(self, start: bytes, end: bytes) -> None:
+    def note_deleted_range(self, start: bytes, end: bytes, changed: ChangedKeys) -> None:
         """The table might bring the deleted rows back."""
         if max(start, self._range[0]) < min(end, self._range[1]):
-            self._abandon()
+            self._abandon(changed)
 
-    def prepare(self, walk: SnapshotRows) -> bool:
+    def prepare(self, walk: SnapshotRows, changed: ChangedKeys) -> bool:
         """Begin a table if one is due. Returns whether `take` can be called."""
-        if self._export is None and not self._chunks_to_skip and walk.range_bytes_read >= RANGE_BYTES_MIN:
+        is_due = self._export is None and not self._chunks_to_skip and walk.range_bytes_read >= RANGE_BYTES_MIN
+        if is_due and self._may_begin():
             self._export = self._tables.begin_export(*walk.rest_of_range)
         if self._export is None or self._part is not None:
             return True
@@ -74,15 +83,14 @@ class TableWalk:
             if self._part is None and self._now() >= self._give_up_at:
                 raise TableFailed(f"the child process was silent for {PART_WAIT_S_MAX:g} s")
         except TableFailed as error:
-            self._report_failure(str(error))
-            self._abandon()
+            self.fail(str(error), changed)
             return True
         return self._part is not None or self._now() >= self._keepalive_at
 
     def take(self, walk: SnapshotRows, changed: ChangedKeys) -> TablePart | None:
         """The next part, or None if rows are next or, while `is_waiting`, a keepalive.
 
-        A last part advances `walk`, and adds the held keys to `changed`.
+        The last part of a table advances `walk`, and that of an export adds the held keys to `changed`.
         """
         if self._export is None:
             self._chunks_to_skip = max(0, self._chunks_to_skip - 1)
@@ -94,13 +102,20 @@ class TableWalk:
         self._give_up_at = inf
         walk.pass_part(part)
         if part.ends_table:
-            self.held.move_to(changed)
             self._pause_chunks = FIRST_PAUSE_CHUNKS
+        if part.ends_export:
+            self.held.move_to(changed)
             self.close()
         return part
 
+    def fail(self, reason: str, changed: ChangedKeys) -> None:
+        """Abandon the current export, if there is one, and report why."""
+        if self._export is not None:
+            self._report_failure(reason)
+            self._abandon(changed)
+
     def close(self) -> None:
-        """End the current table, if there is one."""
+        """End the current export, if there is one."""
         if self._export is not None:
             self._export.close()
         self._export = self._part = None
@@ -108,7 +123,8 @@ class TableWalk:
         self._give_up_at = self._keepalive_at = inf
         self.held = ChangedKeys()
 
-    def _abandon(self) -> None:
+    def _abandon(self, changed: ChangedKeys) -> None:
+        self.held.move_to(changed)  # earlier tables of the export may have their old rows
         self.close()
         self._chunks_to_skip = self._pause_chunks
         self._pause_chunks *= 2

@@ -31,9 +31,15 @@ class TablePart(NamedTuple):
     content: bytes
     cpu_s: float = 0.0
     """What the part has cost outside the event loop. Only the source needs it, so it is not encoded."""
+    has_next_table: bool = False
+    """Whether the same export continues with another table after this part. Not encoded either."""
+
+    @property
+    def ends_export(self) -> bool:
+        return self.ends_table and not self.has_next_table
 
     def encode(self) -> bytes:
-        return b"".join((_HEADER.pack(*self[:-3], len(self.last_key)), self.last_key, self.content))
+        return b"".join((_HEADER.pack(*self[:6], len(self.last_key)), self.last_key, self.content))
 
     @staticmethod
     def decode(encoded: bytes) -> "TablePart":
@@ -44,11 +50,11 @@ class TablePart(NamedTuple):
         content_at = _HEADER.size + key_bytes
         if len(encoded) < content_at:
             raise ValueError("its key is incomplete")
-        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:], 0.0))
+        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:], 0.0, False))
 
 
 class TableExport(Protocol):
-    """One table that is being written. It stays only a few parts ahead of its reader."""
+    """Consecutive tables that are being written from one checkpoint. It stays only a few parts ahead of its reader."""
 
     def take(self) -> TablePart | None:
         """Return the next part, or None if it is not ready yet. Raises TableFailed."""
@@ -78,9 +84,10 @@ class Tables(Protocol):
     """Call it on the event loop's thread."""
 
     def begin_export(self, start: bytes, end: bytes) -> TableExport | None:
-        """Begin a table with the first rows of a range of one kind. Returns None if too many exports are running.
+        """Begin to export the first rows of a range of one kind. Returns None if too many exports are running.
 
-        The rows are verified. They reflect every write before the call, and any of the later ones.
+        The rows are verified. They reflect every write before the call, and any of the later ones. An export pauses
+        writes for a few syncs, adds to the compaction backlog, and keeps the files that compactions replace meanwhile.
         """
 
     def begin_import(self, prefix: bytes) -> TableImport:

@@ -87,7 +87,8 @@ def has_lost_a_table(node):
 
 def stored_rows(node):
     """Of the partitions."""
-    assert not list((node.data_dir / "engine" / "transfers").iterdir())
+    assert not list(node.data_dir.glob("engine/transfers/*"))
+    assert not list(node.data_dir.glob("engine/checkpoints/*"))
     with closing(open_engine("rocksdb", node.data_dir / "engine")) as engine:
         ranges = [kind_range(kind, group) for kind in (Kind.ROW, Kind.INDEX, Kind.EXPIRY) for group in (1, 2)]
         return {key: hash(value) for bounds in ranges for key, value in engine.scan(*bounds, limit=10**6)}

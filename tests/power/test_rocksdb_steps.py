@@ -1,4 +1,4 @@
-"""The steps that return RocksDB's space start new WAL files. As a program, this module writes next to such steps."""
+"""Manual compactions and checkpoints start new WAL files. As a program, this module writes next to such steps."""
 
 import asyncio
 import sys
@@ -18,11 +18,13 @@ STEPS = 20
 WRITES_PER_STEP_MAX = 30
 
 
-async def write_during_steps(folder):
+async def write_during_steps(folder, kind):
     """Never syncs, and writes too little for the engine to flush by itself."""
     engine = RocksdbEngine(folder, RocksdbConfig(table_bytes=32 * 1024, idle_s=0, garbage_bytes_min=1))
     for number in range(STEPS):
-        step = asyncio.create_task(engine.maintain())
+        step = asyncio.create_task(
+            engine.maintain() if kind == "compaction" else engine.checkpoint(folder / str(number))
+        )
         for _ in range(WRITES_PER_STEP_MAX):
             engine.write(batch_number(number))
             await asyncio.wait([step], timeout=0.0002)
@@ -30,8 +32,9 @@ async def write_during_steps(folder):
     engine.close()
 
 
-def test_a_step_begins_no_log_after_an_unsynced_one(tmp_path):
-    """A manual compaction flushes the memtable, whatever has been written since the last sync."""
+@pytest.mark.parametrize("kind", ["compaction", "checkpoint"])
+def test_a_step_begins_no_log_after_an_unsynced_one(kind, tmp_path):
+    """Each flushes the memtable, whatever has been written since the last sync."""
     try:
         library = build_recorder(tmp_path)
     except CompilerMissing as error:
@@ -39,7 +42,7 @@ def test_a_step_begins_no_log_after_an_unsynced_one(tmp_path):
     root = tmp_path / "recorded"
     root.mkdir()
     disk, logs = Disk(root), 0
-    for entry in record(library, root, "power.test_rocksdb_steps", [str(root / "engine")]):
+    for entry in record(library, root, "power.test_rocksdb_steps", [str(root / "engine"), kind]):
         if entry.kind is Kind.OPEN and entry.number & O_CREAT and entry.path.suffix == ".log":
             logs += 1
             earlier = [node for path, node in disk.nodes() if path.suffix == ".log" and isinstance(node, File)]
@@ -49,4 +52,4 @@ def test_a_step_begins_no_log_after_an_unsynced_one(tmp_path):
 
 
 if __name__ == "__main__":
-    asyncio.run(write_during_steps(Path(sys.argv[1])))
+    asyncio.run(write_during_steps(Path(sys.argv[1]), sys.argv[2]))

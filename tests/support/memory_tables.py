@@ -60,15 +60,25 @@ class MemoryTables:
     def _parts(self, start: bytes, end: bytes) -> Iterator[TablePart | None]:
         if self._rng.random() < 0.5:
             yield None
-        count = self._rng.randint(1, 3)
+        count, tables = self._rng.randint(1, 3), self._rng.randint(1, 3)
         limits = {"limit": count * chunks.CHUNK_ROWS_MAX, "bytes_max": count * chunks.CHUNK_BYTES_MAX}
-        rows = dict(self._engine.scan(start, end, **limits))
+        checkpoint: list[tuple[dict[bytes, bytes], TablePart]] = []
+        has_next_table = True
+        while has_next_table:
+            rows = dict(self._engine.scan(start, end, **limits))
+            last_key = max(rows, default=start)
+            start = last_key + b"\x00"
+            ends_range = not self._engine.scan(start, end, limit=1)
+            has_next_table = not ends_range and len(checkpoint) + 1 < tables
+            checkpoint.append((rows, TablePart(0, len(rows), 0, 0, True, ends_range, last_key, b"", 0, has_next_table)))
+        for rows, last_part in checkpoint:
+            yield from self._table(rows, last_part, count)
+
+    def _table(self, rows: dict[bytes, bytes], last_part: TablePart, count: int) -> Iterator[TablePart | None]:
         try:
-            chunks.verify_rows(start[0], list(rows.values()))
+            chunks.verify_rows(last_part.last_key[0], list(rows.values()))
         except Damaged as error:
             raise TableFailed(str(error)) from error
-        last_key = max(rows, default=start)
-        ends_range = not self._engine.scan(last_key + b"\x00", end, limit=1)
         content = msgpack.encode(rows) if rows else b""
         size = len(content) // count + 1
         for offset in range(0, max(1, len(content)), size):
@@ -77,5 +87,5 @@ class MemoryTables:
             if self._rng.random() < self._failure_chance:
                 yield from repeat(None, STALLED_POLLS)
             piece, is_last = content[offset : offset + size], offset + size >= len(content)
-            added_rows = len(rows) if is_last else 0
-            yield TablePart(offset, added_rows, len(piece), 0, is_last, is_last and ends_range, last_key, piece)
+            part = last_part if is_last else TablePart(0, 0, 0, 0, False, False, last_part.last_key, b"")
+            yield part._replace(offset=offset, row_bytes=len(piece), content=piece)

@@ -24,11 +24,17 @@ def next_part(export):
     return part
 
 
+def next_table(export):
+    parts = [next_part(export)]
+    while not parts[-1].ends_table:
+        parts.append(next_part(export))
+    return parts
+
+
 def all_parts(export):
+    """The parts of the next table, after which the export is closed."""
     with closing(export):
-        parts = [next_part(export)]
-        while not parts[-1].ends_table:
-            parts.append(next_part(export))
+        parts = next_table(export)
     export.thread.join()
     return parts
 

@@ -13,8 +13,10 @@ the size. Whatever else makes RocksDB flush (a checkpoint, a manual compaction, 
 
 import asyncio
 import errno
+import os
 import shutil
 import threading
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -39,14 +41,13 @@ from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
 from .reclaiming import Reclaimer
-from .room import CompactionRoom, number_of
-from .tables import RocksdbTables, try_ingest, unsorted_ingested_bytes
+from .room import MEMTABLE_BYTES_MIN, CompactionRoom, number_of
+from .tables import CHECKPOINTS, TRANSFERS, RocksdbTables, try_ingest, unsorted_ingested_bytes
 from .views import RocksdbView, scan_forward
 
 LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
 GARBAGE_FILE = "garbage-estimate"
-TRANSFERS = "transfers"
 FLUSH_POLL_S = 0.02
 
 CHECKS_PER_MEMTABLE = 128
@@ -93,10 +94,10 @@ class RocksdbEngine:
                 self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
                 self._check_room()
                 tables = RocksdbTables(
-                    database=self._database,
-                    folder=path / TRANSFERS,
+                    folder=path,
+                    live_folder=path / FILES,
                     config=self._config,
-                    guard=self._guard,
+                    create_checkpoint=self._create_checkpoint,
                     ingest=self._ingest,
                     is_merge_behind=self._is_merge_behind,
                 )
@@ -178,8 +179,12 @@ class RocksdbEngine:
         await asyncio.get_running_loop().run_in_executor(self._background, self._copy, path)
 
     def stats(self) -> EngineStats:
+        files: dict[str, os.DirEntry[str]] = {}  # by name, so that the links to a table count once
+        for folder in (*(self._folder / CHECKPOINTS).glob("*"), self._folder / TRANSFERS, self._folder / FILES):
+            with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folder) as entries:
+                files.update((entry.name, entry) for entry in entries)
         disk_bytes = 0
-        for file in (*(self._folder / FILES).glob("*"), *(self._folder / TRANSFERS).glob("*")):
+        for file in files.values():
             with suppress(FileNotFoundError):  # a compaction has just deleted it
                 disk_bytes += file.stat().st_size
         return EngineStats(disk_bytes, self._syncs.written, self._syncs.synced)
@@ -236,7 +241,9 @@ class RocksdbEngine:
                     return
                 if not number_of(self._database, "num-immutable-mem-table"):
                     self._rotate_log()  # the memtable has the tombstones of the rows that the table replaces
-            await self._wait_for_flushes()
+            await asyncio.sleep(FLUSH_POLL_S)
+            while self._is_flushing():  # noqa: ASYNC110 - RocksDB has no event for it
+                await asyncio.sleep(FLUSH_POLL_S)
 
     def _is_merge_behind(self) -> bool:
         """A table lands in level 0 while that is being compacted. At full speed, ever larger merges would follow."""
@@ -245,13 +252,16 @@ class RocksdbEngine:
                 return False
             return unsorted_ingested_bytes(self._database) >= self._config.base_level_bytes
 
-    async def _wait_for_flushes(self) -> None:
-        while True:
-            await asyncio.sleep(FLUSH_POLL_S)
-            with self._write_lock, self._guard:
-                self._database.write(NativeBatch(raw_mode=True))  # raises the error of a failed flush
-                if not number_of(self._database, "num-immutable-mem-table"):
-                    return
+    def _is_flushing(self) -> bool:
+        with self._write_lock, self._guard:
+            self._check_running()
+            self._database.write(NativeBatch(raw_mode=True))  # raises the error of a failed flush
+            return number_of(self._database, "num-immutable-mem-table") > 0
+
+    def _check_running(self) -> None:
+        """Requires the write lock. Once the background work has stopped, no flush would complete."""
+        if self._reclaimer.is_stopped:
+            raise EngineFailed(f"the storage engine in {self._folder} is closed")
 
     def _stop_background_work(self) -> None:
         """Abort the compactions, which can take minutes, and wait for the thread that may have asked for one."""
@@ -305,19 +315,31 @@ class RocksdbEngine:
         assert size is not None, "every RocksDB has this property"
         return size
 
+    def _create_checkpoint(self, path: Path) -> None:
+        """Link the tables into a new directory, with all earlier writes. Blocks. Raises EngineFailed and OSError.
+
+        Writes must wait for the last flush, so a large memtable is flushed once before, while they continue.
+        """
+        with self._write_lock, self._guard:
+            self._check_running()
+            if self._memtable_bytes() > MEMTABLE_BYTES_MIN:
+                self._rotate_log()
+        while self._is_flushing():
+            time.sleep(FLUSH_POLL_S)
+        with self._write_lock:
+            self._check_running()
+            with self._guard:
+                self._rotate_log()
+                self._database.flush()  # the checkpoint would wait for this with the GIL held
+            with ErrorTranslator(lambda error: OSError(errno.EIO, f"the checkpoint failed: {error}", str(path))):
+                Checkpoint(self._database).create_checkpoint(str(path))
+
     def _copy(self, path: Path) -> None:
-        """Create hard links to the immutable files. Writes wait."""
+        """Runs in the background thread."""
         make_folder(path.parent)
         path.mkdir()
         copy = path / FILES
-        with self._write_lock:
-            if self._reclaimer.is_stopped:
-                raise EngineFailed(f"the storage engine in {self._folder} is closed")
-            with self._guard:
-                self._database.flush_wal(True)
-                self._database.flush()  # the checkpoint would do this with the GIL held
-            with ErrorTranslator(lambda error: OSError(errno.EIO, f"the copy failed: {error}", str(copy))):
-                Checkpoint(self._database).create_checkpoint(str(copy))
+        self._create_checkpoint(copy)
         for file in copy.iterdir():
             sync_file(file)
         for folder in (copy, path, path.parent):

@@ -42,6 +42,9 @@ class RocksdbConfig:
     garbage_bytes_min: less space than this is not worth a compaction.
 
     exports_max: child processes that write tables for snapshots. Further snapshots send rows meanwhile.
+
+    checkpoint_reuse_s: a child begins further tables from its checkpoint for this long, because each new checkpoint
+    pauses writes and adds files to level 0. Raising it: more changed rows are sent twice.
     """
 
     block_cache_bytes: int = 8 * MIB
@@ -58,6 +61,7 @@ class RocksdbConfig:
     idle_s: float = 30.0
     garbage_bytes_min: int = MIB
     exports_max: int = 2
+    checkpoint_reuse_s: float = 10.0
 
     @property
     def compaction_bytes(self) -> int:
@@ -87,15 +91,13 @@ def open_database(folder: Path, config: RocksdbConfig, cache: Cache, *, is_suspe
     return Rdict(str(folder), options, column_families={"default": options})
 
 
-def open_read_only(folder: Path) -> Rdict:
-    """Open the database of another process for one sequential read. Raises the errors of rocksdict."""
+def open_checkpoint(folder: Path) -> Rdict:
+    """Open a checkpoint for one sequential read. Raises the errors of rocksdict."""
     options = _options_of(RocksdbConfig(open_files_max=64), Cache(2 * MIB))
     options.create_if_missing(False)
     options.set_skip_stats_update_on_db_open(True)
     options.set_max_file_opening_threads(1)
     options.set_advise_random_on_open(False)
-    # The last record may be half written. Damage before it must be an error, instead of ending the WAL silently.
-    options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     access = AccessType.read_only(error_if_log_file_exist=False)
     return Rdict(str(folder), options, column_families={"default": options}, access_type=access)
 

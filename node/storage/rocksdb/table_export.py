@@ -1,35 +1,37 @@
-"""Runs the child process that writes a table (table_writer.py), and reads its output in a thread."""
+"""A thread that takes a checkpoint, runs the child process that exports it (table_writer.py), and reads its output."""
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from queue import SimpleQueue
 from typing import IO
 
+from ..engine import EngineFailed
 from ..tables import TableFailed, TablePart
 from . import table_writer
 from .table_writer import FRAME, TableOrder
 
 PARTS_AHEAD_MAX = 16
 
-STARTS_MAX = 3
-"""A child fails before its first part if the engine deletes a file while the child opens the database."""
-
 NICENESS = 10
 """Requests come first. With a much higher value, a busy machine would copy tables more slowly than rows."""
 
 
 class ChildExport:
-    """A TableExport. `thread` ends after the child has."""
+    """A TableExport. `thread` ends after the child has, and after the checkpoint is deleted."""
 
-    def __init__(self, order: TableOrder) -> None:
+    def __init__(self, order: TableOrder, create_checkpoint: Callable[[Path], None]) -> None:
+        self._create_checkpoint = create_checkpoint
         self._order = order
         self._parts: SimpleQueue[TablePart | TableFailed] = SimpleQueue()
         self._room = threading.Semaphore(PARTS_AHEAD_MAX)
         self._child: subprocess.Popen[bytes] | None = None
-        self._has_begun = False
         self._is_closed = False
         self.thread = threading.Thread(target=self._run, name="engine-export", daemon=True)
         self.thread.start()
@@ -50,14 +52,15 @@ class ChildExport:
             self._child.kill()
 
     def _run(self) -> None:
-        for start in range(1, STARTS_MAX + 1):
-            try:
-                self._run_child()
-            except (OSError, TableFailed) as error:
-                if start < STARTS_MAX and not self._has_begun and not self._is_closed:
-                    continue
-                self._parts.put(TableFailed(f"the child process failed: {error}"))
-            return
+        checkpoint = Path(self._order.checkpoint)
+        try:
+            self._create_checkpoint(checkpoint)
+            self._run_child()
+        except (OSError, EngineFailed, TableFailed) as error:  # a failed engine also raises at its next call
+            self._parts.put(TableFailed(str(error)))
+        finally:
+            with suppress(FileNotFoundError):  # RocksDB has deleted an incomplete checkpoint itself
+                shutil.rmtree(checkpoint)
 
     def _run_child(self) -> None:
         """Raises OSError and TableFailed."""
@@ -80,10 +83,10 @@ class ChildExport:
                 part = _read_part(child.stdout)
                 if part is None:
                     last_line = child.stderr.read().decode(errors="replace").strip().rpartition("\n")[2]
-                    raise TableFailed(last_line or f"exit code {child.wait()}")
-                self._has_begun = True
+                    reason = last_line or f"exit code {child.wait()}"
+                    raise TableFailed(f"the child process failed: {reason}")
                 self._parts.put(part)
-                if part.ends_table:
+                if part.ends_export:
                     return
                 self._room.acquire()
             child.kill()  # `close` may have come before the child was known
@@ -94,6 +97,8 @@ def _read_part(pipe: IO[bytes]) -> TablePart | None:
     header = pipe.read(FRAME.size)
     if len(header) < FRAME.size:
         return None
-    length, cpu_s = FRAME.unpack(header)
+    length, cpu_s, has_next_table = FRAME.unpack(header)
     encoded = pipe.read(length)
-    return TablePart.decode(encoded)._replace(cpu_s=cpu_s) if len(encoded) == length else None
+    if len(encoded) < length:
+        return None
+    return TablePart.decode(encoded)._replace(cpu_s=cpu_s, has_next_table=has_next_table)

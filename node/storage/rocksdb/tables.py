@@ -1,6 +1,8 @@
 """The table files that the RocksDB engine sends and receives. See docs/internals/storage.md, "Table files"."""
 
 import asyncio
+import os
+import shutil
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
@@ -13,10 +15,14 @@ from rocksdict import IngestExternalFileOptions, Rdict
 from ....api._internal.host.system import sync_content
 from ..keyspace import PREFIX_BYTES
 from ..tables import TableFailed
-from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
+from .errors import ErrorTranslator, ExpectedStatus
 from .options import MIB, RocksdbConfig
 from .table_export import ChildExport
 from .table_writer import TableOrder
+
+TRANSFERS = "transfers"
+CHECKPOINTS = "checkpoints"
+"""Not inside TRANSFERS, where a directory would keep release 0.5.0 from starting after a rollback."""
 
 BUFFER_BYTES = 2 * MIB
 """Received bytes are written and synced in pieces of this size. A sync of the WAL may have to wait for one."""
@@ -92,48 +98,49 @@ class ReceivedFile:
 
 
 class RocksdbTables:
-    """The Tables of an engine. It deletes what an earlier process has left in `folder`. Raises OSError."""
+    """The Tables of the engine in `folder`. It deletes what an earlier process has left of them. Raises OSError."""
 
     def __init__(
         self,
         *,
-        database: Rdict,
         folder: Path,
+        live_folder: Path,
         config: RocksdbConfig,
-        guard: EngineCallGuard,
+        create_checkpoint: Callable[[Path], None],
         ingest: Callable[[bytes, Path, Check], Awaitable[None]],
         is_merge_behind: Callable[[], bool],
     ) -> None:
-        self._database = database
-        self._folder = folder
+        self._transfers = folder / TRANSFERS
+        self._checkpoints = folder / CHECKPOINTS
+        self._live_folder = live_folder
         self._config = config
-        self._guard = guard
+        self._create_checkpoint = create_checkpoint
         self._ingest = ingest
         self._is_merge_behind = is_merge_behind
         self._exports: list[ChildExport] = []
         self._numbers = count()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="engine-import")
-        for file in folder.glob("*"):
+        for file in self._transfers.glob("*"):
             file.unlink(missing_ok=True)
+        if self._checkpoints.exists():
+            shutil.rmtree(self._checkpoints)
 
     def begin_export(self, start: bytes, end: bytes) -> ChildExport | None:
         self._exports = [export for export in self._exports if export.thread.is_alive()]
         if len(self._exports) >= self._config.exports_max:
             return None
-        with self._guard:
-            order = TableOrder(
-                database=self._database.path(),
-                scratch=str(self._folder),
-                start=start.hex(),
-                end=end.hex(),
-                sequence=self._database.latest_sequence_number(),
-                table_bytes=self._config.table_bytes,
-            )
-        self._exports.append(ChildExport(order))
+        order = TableOrder(
+            checkpoint=str(self._checkpoints / str(next(self._numbers))),
+            start=start.hex(),
+            end=end.hex(),
+            table_bytes=self._config.table_bytes,
+            reuse_s=self._config.checkpoint_reuse_s,
+        )
+        self._exports.append(ChildExport(order, self._link_checkpoint))
         return self._exports[-1]
 
     def begin_import(self, prefix: bytes) -> ReceivedFile:
-        path = self._folder / f"{next(self._numbers)}.received"
+        path = self._transfers / f"{next(self._numbers)}.received"
         return ReceivedFile(
             path=path, thread=self._thread, ingest=partial(self._ingest, prefix), is_merge_behind=self._is_merge_behind
         )
@@ -143,6 +150,13 @@ class RocksdbTables:
             export.close()
             export.thread.join()
         self._thread.shutdown()
+
+    def _link_checkpoint(self, path: Path) -> None:
+        """Raises OSError on a file system without hard links, where RocksDB would copy all tables with the GIL held."""
+        self._checkpoints.mkdir(exist_ok=True)
+        os.link(self._live_folder / "IDENTITY", path)
+        path.unlink()
+        self._create_checkpoint(path)
 
 
 def unsorted_ingested_bytes(database: Rdict) -> int:

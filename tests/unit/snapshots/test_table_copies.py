@@ -14,14 +14,15 @@ from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
+from ringhold.node.datadir.disk_space import DiskSpace
+from ringhold.node.snapshots import changed_keys, chunks, export_policy, installer, table_walk
 from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
 from ringhold.node.snapshots.live_copy import LiveCopy
 from ringhold.node.snapshots.table_receiver import TableReceiver
 from ringhold.node.snapshots.table_walk import TableWalk
 from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.engine import CompactionSpace, WriteBatch
 from ringhold.node.storage.keyspace import Kind, prefix, row_key, state_key
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.tables import TableFailed, TablePart
@@ -45,7 +46,9 @@ def rows_of(engine):
 async def copy_under_writes(rng):
     """Returns the number of tables."""
     source, target, installation = MemoryEngine(), MemoryEngine(), Installation(1, "n1", 0, table_engine="memory")
-    tables = TableWalk(tables=MemoryTables(source, rng, 0.1), now=count(step=0.25).__next__, report_failure=str)
+    tables = TableWalk(
+        tables=MemoryTables(source, rng, 0.1), may_begin=lambda: True, now=count(step=0.25).__next__, report_failure=str
+    )
     copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
     receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
     rows_by_index, in_transit = [], []
@@ -116,7 +119,9 @@ def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
     source, failures, sent, now = MemoryEngine(), [], {}, 0
     state = GroupState(configuration=initial_configuration(["a"]).encode())
     source.write(WriteBatch(dict.fromkeys([state_key(1), *KEYS], add_checksum(state.SerializeToString()))))
-    tables = TableWalk(tables=MemoryTables(source, Random(0)), now=lambda: now, report_failure=failures.append)
+    tables = TableWalk(
+        tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
+    )
     copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
     for now in range(60):
@@ -135,7 +140,9 @@ async def fail_to_append(self, content):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("trouble", [None, "another engine", "slow syncs", "silent child", "full disk"])
+@pytest.mark.parametrize(
+    "trouble", [None, "another engine", "slow syncs", "slow source", "backlog", "silent child", "full disk"]
+)
 @virtual_time
 async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, monkeypatch):
     """Only a failure on the target restarts the transfer."""
@@ -148,6 +155,11 @@ async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, mon
             nodes["n3"].engine.name = "other"
         elif trouble == "slow syncs":
             monkeypatch.setattr(installer, "SYNC_S_MAX", -1)
+        elif trouble == "slow source":
+            monkeypatch.setattr(export_policy, "SYNC_S_MAX", -1)
+        elif trouble == "backlog":
+            for node in nodes.nodes.values():
+                monkeypatch.setattr(node.replication.replica_set.engine, "compaction_backlog", lambda: 0.25)
         elif trouble == "silent child":
             monkeypatch.setattr(MemoryExport, "take", lambda _: None)
             monkeypatch.setattr(table_walk, "PART_WAIT_S_MAX", 5.0)
@@ -161,6 +173,40 @@ async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, mon
         assert bool(events["snapshot_completed"]["tables"]) is (trouble is None)
         assert ("snapshot_table_failed" in events) is (trouble == "silent child")
         assert ("snapshot_aborted" in events) is (trouble == "full disk")
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_checkpoint_is_released_before_its_files_reach_the_disk_reserve(monkeypatch):
+    """It is kept while one more compaction fits. Then the same transfer continues with rows."""
+    calls = []
+    monkeypatch.setattr(MemoryExport, "take", lambda _: calls.append("take"))
+    monkeypatch.setattr(MemoryExport, "close", lambda _: calls.append("close"))
+    monkeypatch.setattr(MemoryEngine, "compaction_space", lambda _: CompactionSpace(usual_bytes=10**6))
+    async with groups_cluster(1) as nodes:
+
+        def leave_above_reserve(spare_bytes):
+            for node in nodes.nodes.values():
+                reserve = node.replication.admission.reserve
+                reserve.update(DiskSpace(reserve.bytes + spare_bytes, reserve.space.total_bytes), 0)
+
+        for node in nodes.nodes.values():
+            node.engine.tables = MemoryTables(node.engine, Random(0), 0)
+        for number in range(16):
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number, b"v"), request_id=b"%d" % number)
+        leave_above_reserve(10**6)
+        nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
+        await eventually(lambda: calls)
+        await nodes.clock.sleep(3)
+        assert "close" not in calls
+        leave_above_reserve(10**6 - 1)
+        await eventually(lambda: nodes["n3"].installer.counts.completed)
+        await eventually(nodes.is_settled)
+        assert rows_of(nodes["n3"].engine) == rows_of(nodes["n1"].engine)
+        (failure,) = [figures for _, event, figures in nodes.events if event == "snapshot_table_failed"]
+        assert "no room" in failure["reason"]
+        assert calls.count("close") == 1
+        assert not nodes["n3"].installer.counts.aborted
 
 
 @pytest.mark.long

@@ -1,6 +1,7 @@
 """Table files between two RocksDB engines, with real child processes."""
 
 import asyncio
+import errno
 import os
 import select
 import subprocess
@@ -10,16 +11,17 @@ from pathlib import Path
 
 import pytest
 from support.devices import small_disk
-from support.table_files import ROWS, all_parts, ingest, next_part, random_rows, stored_rows
+from support.nodes import wait_until
+from support.table_files import ROWS, all_parts, ingest, next_part, next_table, random_rows, stored_rows
 
 from ringhold.node.snapshots.progress import HELD_S
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.rocksdb.engine import FILES, TRANSFERS, RocksdbEngine
+from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
 from ringhold.node.storage.rocksdb.gaps import SCANS_PER_SEARCH
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
-from ringhold.node.storage.rocksdb.table_export import ChildExport
-from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX, TableOrder
+from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX
+from ringhold.node.storage.rocksdb.tables import CHECKPOINTS, TRANSFERS
 from ringhold.node.storage.tables import TableFailed
 
 pytestmark = pytest.mark.long
@@ -28,7 +30,9 @@ pytestmark = pytest.mark.long
 @pytest.fixture
 def source(tmp_path):
     """Has more rows than a child can write ahead. Half are only in the WAL."""
-    with closing(RocksdbEngine(tmp_path / "source", RocksdbConfig(table_bytes=6 * MIB, exports_max=1))) as engine:
+    with closing(
+        RocksdbEngine(tmp_path / "source", RocksdbConfig(table_bytes=6 * MIB, exports_max=1, checkpoint_reuse_s=30))
+    ) as engine:
         engine.write(WriteBatch(random_rows(400, 20_000)))
         engine._database.flush()
         engine.write(WriteBatch(random_rows(200, 20_000, seed=1)))
@@ -53,8 +57,9 @@ def test_tables_replace_deleted_rows(source, target):
     with closing(target.snapshot()) as view:
         assert not any(stored_rows(view) for _ in range(SCANS_PER_SEARCH))
     assert target._gaps.by_prefix
-    first = all_parts(source.tables.begin_export(*ROWS))
-    second = all_parts(source.tables.begin_export(first[-1].last_key + b"\x00", ROWS.end))
+    export = source.tables.begin_export(*ROWS)
+    first, second = next_table(export), all_parts(export)
+    assert (first[-1].ends_export, second[-1].ends_export) == (False, True)
     for parts in (first, second):
         asyncio.run(ingest(target, [part.content for part in parts]))
     assert (first[-1].ends_range, second[-1].ends_range) == (False, True)
@@ -72,25 +77,42 @@ def test_an_empty_range_has_a_table_without_bytes(target):
     assert (part.content, part.ends_range) == (b"", True)
 
 
-def test_the_child_changes_no_file_of_the_engine(source, tmp_path):
-    """It neither truncates the WAL when it starts, nor deletes newer files when it ends."""
-
-    def files():
-        paths = (tmp_path / "source" / FILES).glob("*[0-9]*")
-        return {path: (path.stat().st_size, path.stat().st_ctime_ns) for path in paths}
-
-    before = files()
+def test_a_checkpoint_pins_its_files_until_the_export_ends(source, target, tmp_path):
+    """They count once in the engine's size, also after a compaction has deleted them from the database."""
+    expected = stored_rows(source)
     export = source.tables.begin_export(*ROWS)
-    next_part(export)
-    assert files() == before
+    first_part = next_part(export)
+    assert 11 * MIB < source.stats().disk_bytes < 13 * MIB
+    source.write(WriteBatch({}, [ROWS]))
     source._database.compact_range(None, None)
-    newer = files().keys() - before.keys()
-    while not next_part(export).ends_table:
-        pass
+    wait_until(lambda: not list((tmp_path / "source" / FILES).glob("*.sst")), "the tables are deleted")
+    assert 11 * MIB < source.stats().disk_bytes < 13 * MIB
+    for parts in ([first_part, *next_table(export)], next_table(export)):
+        asyncio.run(ingest(target, [part.content for part in parts]))
     export.thread.join()
+    assert stored_rows(target) == expected
     assert export._child.returncode == 0
-    assert {path for path in newer if path.suffix == ".log"} <= files().keys()
-    assert all((tmp_path / "source" / FILES / each["name"][1:]).exists() for each in source._database.live_files())
+    assert source.stats().disk_bytes < MIB
+
+
+def test_an_old_checkpoint_serves_no_further_table(tmp_path):
+    """The export ends by itself."""
+    with closing(RocksdbEngine(tmp_path, RocksdbConfig(table_bytes=1, checkpoint_reuse_s=0))) as engine:
+        engine.write(WriteBatch(random_rows(100, 20_000)))
+        export = engine.tables.begin_export(*ROWS)
+        last_part = next_table(export)[-1]
+        assert (last_part.ends_export, last_part.ends_range) == (True, False)
+        export.thread.join()
+        assert not list((tmp_path / CHECKPOINTS).iterdir())
+
+
+def test_an_engine_closes_while_it_takes_a_checkpoint(source, tmp_path):
+    """The database is released, and no checkpoint remains."""
+    source.tables.begin_export(*ROWS)
+    source.close()
+    assert not list((tmp_path / "source" / CHECKPOINTS).iterdir())
+    with closing(RocksdbEngine(tmp_path / "source")) as engine:
+        assert len(stored_rows(engine)) == 400
 
 
 def test_a_damaged_row_is_not_exported(source):
@@ -100,12 +122,16 @@ def test_a_damaged_row_is_not_exported(source):
         first_table(source)
 
 
-def test_files_that_lack_a_write_are_not_exported(source, tmp_path):
-    """The target would never get that write."""
-    sequence = source._database.latest_sequence_number() + 1
-    order = TableOrder(source._database.path(), str(tmp_path), ROWS.start.hex(), ROWS.end.hex(), sequence, MIB)
-    with pytest.raises(TableFailed, match="files changed"):
-        all_parts(ChildExport(order))
+def test_no_checkpoint_is_taken_without_hard_links(target, monkeypatch):
+    """It would be a copy of the whole database. The engine stays usable."""
+
+    def refuse(*_):
+        raise OSError(errno.ENOTSUP, "no hard links")
+
+    monkeypatch.setattr(os, "link", refuse)
+    with pytest.raises(TableFailed, match="no hard links"):
+        first_table(target)
+    target.write(WriteBatch(random_rows(1)))
 
 
 def test_a_killed_child_fails_only_its_table(source, tmp_path):
@@ -121,7 +147,7 @@ def test_a_killed_child_fails_only_its_table(source, tmp_path):
     next_part(export)
     source.close()
     assert export._child.returncode is not None
-    assert not list((tmp_path / "source" / TRANSFERS).iterdir())
+    assert not list((tmp_path / "source" / CHECKPOINTS).iterdir())
 
 
 KILLED_NODE = """
@@ -139,7 +165,7 @@ input()
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 def test_a_killed_node_leaves_no_child_and_no_file(source, tmp_path):
-    """The child ends at once, and the next start deletes a table that was being received."""
+    """The child ends at once, and the next start deletes its checkpoint and a table that was being received."""
     source.close()
     folder = tmp_path / "source"
     command = [sys.executable, "-c", KILLED_NODE, folder]
@@ -153,7 +179,9 @@ def test_a_killed_node_leaves_no_child_and_no_file(source, tmp_path):
     assert ended.poll(30_000)
     os.close(errors)
     assert len(list((folder / TRANSFERS).iterdir())) == 1
+    assert list((folder / CHECKPOINTS).glob("*/*.sst"))
     RocksdbEngine(folder).close()
+    assert not list((folder / CHECKPOINTS).glob("*"))
     assert not list((folder / TRANSFERS).iterdir())
 
 
