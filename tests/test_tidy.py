@@ -268,7 +268,7 @@ def violations(files: list[Path], bans: list[Ban]) -> list[str]:
 
 
 def test_nothing_is_unfinished() -> None:
-    """No file of code, text or configuration has a stub, an open note or a path of one machine."""
+    """No file of code, text or configuration has a stub or an open note."""
     texts = [path for path in [*PAGES, *ROOT.glob("[!.]*.*"), ROOT / "Makefile", ROOT / "Dockerfile"] if path.is_file()]
     protos = list((ROOT / "api").rglob("*.proto"))
     readable = {path for path in [*CODE, *texts, *protos] if path.suffix in TEXT_SUFFIXES}
