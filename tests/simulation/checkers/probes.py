@@ -114,6 +114,7 @@ FAULTS = (
     "full disk",
     "only heartbeats blocked",
     "only raft blocked",
+    "slow node",
     "only requests blocked",
     "partition, isolated",
     "partition, no incoming",

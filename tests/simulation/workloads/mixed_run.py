@@ -68,6 +68,8 @@ class MixedRun(MixedCluster):
         super().__init__(simulator, draw, ledgers)
         simulator.changes_membership = draw.has("moves")
         simulator.has_steady_writes = draw.has("steady_writes")
+        if draw.has("slow_nodes"):
+            simulator._nemesis.recurring_faults.append(simulator._nemesis.slow_node)
         for machine in simulator.machines:
             limits = replace(machine.environment.limits, **draw.settings())
             machine.environment = replace(machine.environment, limits=limits)

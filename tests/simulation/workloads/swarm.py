@@ -95,6 +95,7 @@ FEATURES: Mapping[str, Feature] = {
     "queue": Feature(0.2, excludes=("previous_level",)),
     "priorities": Feature(0.6, needs=("queue",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
+    "slow_nodes": Feature(0.3),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -130,6 +131,7 @@ These features affect the whole cluster:
 * `freezes`: a second archiver freezes the cluster, takes a final restore point, and unfreezes the cluster.
 * `impatient_callers`: some attempts have a deadline of milliseconds, and some attempts and calls are cancelled.
 * `late_steps`: transaction steps, index build steps and backup holds are delayed.
+* `slow_nodes`: during the faults, one node at a time serves requests late but stays alive.
 * `moves`: nodes join and leave, with and without faults.
 * `healing`: outages and hung disks last until the node is vacated, and nodes enter maintenance.
 * `slow_copies`: a replica of the busiest group is rebuilt under load before the faults (slow_copies.py).

@@ -18,6 +18,7 @@ from .machines import DISK_RESERVE_BYTES, SYNC_S, Machine
 from .membership_nemesis import MembershipNemesis
 from .network import Channel, Network, NetworkConditions
 from .rpc import ClientNetwork
+from .slow_nodes import SlowNode
 from .trace import Trace
 from .transport import PeerNetwork
 
@@ -35,6 +36,9 @@ COUNTDOWN_S_MAX = 5.0
 
 STUCK_SYNC_S = (1.5, 6.0)
 """A sync that takes longer than one second makes the node transfer its leaderships."""
+
+REQUEST_DELAYS_S = (0.3, 1.2, 2.5, 4.0)
+"""The delays of slow nodes. They lie around the attempt timeouts, and the time after which a transaction is stuck."""
 
 COLD_START_CHANCE = 0.4
 """The probability that the disk is slow after a start, so that a node is reachable before it can lead."""
@@ -170,6 +174,17 @@ class Nemesis:
         await holds_within(seconds_max, until)
         await asyncio.sleep(self._rng.uniform(0, 3))
         machine.is_disk_hung = False
+
+    async def slow_node(self) -> None:
+        """A node serves requests late, but stays alive and keeps its leaderships. Two calls must not overlap."""
+        machine = self._any_up()
+        if machine is None or machine.grpc_address not in machine.environment.client_network.servers:
+            return
+        delay_s = self._rng.choice(REQUEST_DELAYS_S)
+        self._record("slow node", f"{machine.name} by {delay_s} s")
+        slow = SlowNode(machine, delay_s)
+        await asyncio.sleep(self._rng.uniform(1, 8))
+        await slow.recover()
 
     async def _hurt_disks(self, end: float) -> None:
         while asyncio.get_running_loop().time() < end:

@@ -12,17 +12,23 @@ PROMPT = frozenset({"Check", "Topology", "describe"})
 
 
 class SlowNode:
-    """Delays the requests of clients and peers until the process ends. `received` counts them by kind."""
+    """Delays the requests of clients and peers until it recovers or exits. `received` counts them by kind."""
 
     def __init__(self, machine: Machine, delay_s: float) -> None:
         self.received = Counter[str]()
         self._delay_s = delay_s
-        server = machine.environment.client_network.servers[machine.grpc_address]
-        self._handle_now = server.handle
-        server.handle = self._handle
-        exchange = machine.node.gateway.router._exchange
-        self._serve_now = exchange._server.serve
-        exchange.start(self)
+        self._server = machine.environment.client_network.servers[machine.grpc_address]
+        self._handle_now = self._server.handle
+        self._server.handle = self._handle
+        self._exchange = machine.node.gateway.router._exchange
+        self._peer_service = self._exchange._server
+        self._exchange.start(self)
+
+    async def recover(self) -> None:
+        """Serves new requests at once, and waits until the delayed ones have started."""
+        self._server.handle = self._handle_now
+        self._exchange.start(self._peer_service)
+        await asyncio.sleep(self._delay_s)
 
     def _delay_of(self, kind: str) -> float:
         self.received[kind] += 1
@@ -34,4 +40,4 @@ class SlowNode:
 
     def serve(self, request: Request, respond: Respond) -> None:
         delay_s = self._delay_of(request.WhichOneof("body"))
-        asyncio.get_running_loop().call_later(delay_s, self._serve_now, request, respond)
+        asyncio.get_running_loop().call_later(delay_s, self._peer_service.serve, request, respond)
