@@ -45,9 +45,10 @@ def lookup_in(model: type, given: object) -> ModelLookup | None:
     if type(given) is not dict or len(given) != 1:
         return None
     ((name, value),) = given.items()
-    if type(name) is not str or type(value) not in (str, int, UUID):
+    value_type: type = type(value)
+    if type(name) is not str or value_type not in (str, int, UUID):
         return None
-    if (analyzed := _analyze(model, name, type(value))) is None:
+    if (analyzed := _analyze(model, name, value_type)) is None:
         return None
     field, doubts = analyzed
     if value == field.steps[0].default:  # records that lack the field match too
