@@ -161,11 +161,11 @@ async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_findin
 
 @virtual_time
 async def test_a_scrub_says_which_groups_it_could_not_compare():
-    """Other nodes do not know the request, like those of version 0.2.0."""
-    async with cluster() as made:
+    """Other nodes do not know the request, like those of version 0.2.0. With four nodes, some claims are remote."""
+    async with cluster(4) as made:
         await built(node := made.node(0))
         await store(node, numbered(20))
-        for number in (1, 2):
+        for number in (1, 2, 3):
             del made.node(number).peer_service.handlers["claims"]
         *_, last = [each async for each in node.scrubber.scrub(0)]
         assert (last.is_done, last.damage_found, last.groups_uncompared > 0) == (True, 0, True)
