@@ -42,7 +42,7 @@ from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
 from .reclaiming import Reclaimer
 from .room import MEMTABLE_BYTES_MIN, CompactionRoom, number_of
-from .tables import CHECKPOINTS, TRANSFERS, RocksdbTables, try_ingest, unsorted_ingested_bytes
+from .tables import CHECKPOINTS, TRANSFERS, RocksdbTables, delete_leftovers, try_ingest, unsorted_ingested_bytes
 from .views import RocksdbView, scan_forward
 
 LOCK_FILE = "engine.lock"
@@ -79,6 +79,7 @@ class RocksdbEngine:
                 # RocksDB would create an empty database and delete the tables.
                 raise EngineDamaged(f"the storage engine in {path} is damaged: {FILES}/CURRENT is missing")
             with self._guard:
+                delete_leftovers(path)  # first, because opening the database may need their space
                 last_opening = newest_options_number(path / FILES)
                 # Compactions would start at once, before the room for them is checked.
                 is_suspended = shutil.disk_usage(path).free < 2 * self.stats().disk_bytes

@@ -98,7 +98,7 @@ class ReceivedFile:
 
 
 class RocksdbTables:
-    """The Tables of the engine in `folder`. It deletes what an earlier process has left of them. Raises OSError."""
+    """The Tables of the engine in `folder`."""
 
     def __init__(
         self,
@@ -120,10 +120,6 @@ class RocksdbTables:
         self._exports: list[ChildExport] = []
         self._numbers = count()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="engine-import")
-        for file in self._transfers.glob("*"):
-            file.unlink(missing_ok=True)
-        if self._checkpoints.exists():
-            shutil.rmtree(self._checkpoints)
 
     def begin_export(self, start: bytes, end: bytes) -> ChildExport | None:
         self._exports = [export for export in self._exports if export.thread.is_alive()]
@@ -157,6 +153,14 @@ class RocksdbTables:
         os.link(self._live_folder / "IDENTITY", path)
         path.unlink()
         self._create_checkpoint(path)
+
+
+def delete_leftovers(folder: Path) -> None:
+    """Delete the checkpoints and partly received tables of an earlier process. Raises OSError."""
+    for file in (folder / TRANSFERS).glob("*"):
+        file.unlink(missing_ok=True)
+    if (folder / CHECKPOINTS).exists():
+        shutil.rmtree(folder / CHECKPOINTS)
 
 
 def unsorted_ingested_bytes(database: Rdict) -> int:

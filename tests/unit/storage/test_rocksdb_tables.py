@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.devices import small_disk
+from support.devices import leave_free, small_disk
 from support.nodes import wait_until
 from support.table_files import ROWS, all_parts, ingest, next_part, next_table, random_rows, stored_rows
 
@@ -205,6 +205,17 @@ def test_a_full_disk_fails_the_table_and_not_the_engine(source, tmp_path):
         target.write(WriteBatch(random_rows(500)))
         asyncio.run(target.sync())
         assert stored_rows(target) == random_rows(500)
+
+
+def test_an_engine_opens_on_a_disk_that_a_leftover_checkpoint_fills(tmp_path):
+    """RocksDB writes while it opens, so the checkpoint must be deleted first."""
+    with small_disk(tmp_path / "device", "4m") as device:
+        RocksdbEngine(device).close()
+        checkpoint = device / CHECKPOINTS / "0"
+        checkpoint.mkdir(parents=True)
+        leave_free(checkpoint, 0)
+        RocksdbEngine(device).close()
+        assert not checkpoint.exists()
 
 
 @pytest.fixture
