@@ -84,10 +84,10 @@ class LiveCopy:
             return True
         return self._tables.prepare(self.walk, self.changed)
 
-    def abandon_export(self, reason: str) -> None:
-        """Release the checkpoint, if there is one, and continue with rows."""
+    def check_export(self, *, has_room: bool) -> None:
+        """See `TableWalk.check_export`."""
         if self._tables:
-            self._tables.fail(reason, self.changed)
+            self._tables.check_export(self.changed, has_room=has_room)
 
     def next_chunk(self) -> SnapshotChunk:
         """Raises Damaged, after which the copy can't go on."""

@@ -105,14 +105,14 @@ class SnapshotSource:
         return sum(served.brake.has_priority or served.race.is_outrun for served in self._copies.values())
 
     async def run(self) -> None:
-        """Close copies that were not resumed in time, and checkpoints that fill the disk, until cancelled."""
+        """Close copies that were not resumed in time, and checkpoints that waste disk space, until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             for served in list(self._copies.values()):
                 if served.kept_until is not None and self._clock.now() >= served.kept_until:
                     self._close(served, "it was not resumed in time")
-                elif isinstance(served.copy, LiveCopy) and not has_room_for_checkpoints(self._replication):
-                    served.copy.abandon_export("the disk has no room for the files that a checkpoint pins")
+                elif isinstance(served.copy, LiveCopy):
+                    served.copy.check_export(has_room=has_room_for_checkpoints(self._replication))
 
     def close(self) -> None:
         """Close all copies and refuse further requests."""

@@ -21,6 +21,10 @@ RANGE_BYTES_MIN = 512 * 1024
 PART_WAIT_S_MAX = 60.0
 """A table is abandoned if its next part takes longer. On a saturated machine, a healthy child needs many seconds."""
 
+UNUSED_S_MAX = 60.0
+"""An export is abandoned if no part is requested for this long. Writes can outrun a transfer for hours, during which
+its checkpoint would pin up to a second copy of the database."""
+
 KEEPALIVE_S = 2.0
 """A chunk without rows is sent this often while a part is late, because the target gives up a silent stream."""
 
@@ -48,6 +52,7 @@ class TableWalk:
         self._range: KeyRange = (b"", b"")
         self._part: TablePart | None = None
         self._give_up_at = self._keepalive_at = inf
+        self._used_at = inf
         self._chunks_to_skip = 0
         self._pause_chunks = FIRST_PAUSE_CHUNKS
         self.held = ChangedKeys()
@@ -70,6 +75,7 @@ class TableWalk:
 
     def prepare(self, walk: SnapshotRows, changed: ChangedKeys) -> bool:
         """Begin a table if one is due. Returns whether `take` can be called."""
+        self._used_at = self._now()
         is_due = self._export is None and not self._chunks_to_skip and walk.range_bytes_read >= RANGE_BYTES_MIN
         if is_due and self._may_begin():
             self._export = self._tables.begin_export(*walk.rest_of_range)
@@ -83,7 +89,7 @@ class TableWalk:
             if self._part is None and self._now() >= self._give_up_at:
                 raise TableFailed(f"the child process was silent for {PART_WAIT_S_MAX:g} s")
         except TableFailed as error:
-            self.fail(str(error), changed)
+            self._fail(str(error), changed)
             return True
         return self._part is not None or self._now() >= self._keepalive_at
 
@@ -108,11 +114,14 @@ class TableWalk:
             self.close()
         return part
 
-    def fail(self, reason: str, changed: ChangedKeys) -> None:
-        """Abandon the current export, if there is one, and report why."""
-        if self._export is not None:
-            self._report_failure(reason)
-            self._abandon(changed)
+    def check_export(self, changed: ChangedKeys, *, has_room: bool) -> None:
+        """Abandon the current export if its checkpoint fills the disk or is not being read."""
+        if self._export is None:
+            return
+        if not has_room:
+            self._fail("the disk has no room for the files that a checkpoint pins", changed)
+        elif self._now() - self._used_at >= UNUSED_S_MAX:
+            self._fail(f"the transfer was interrupted or outrun for {UNUSED_S_MAX:g} s", changed)
 
     def close(self) -> None:
         """End the current export, if there is one."""
@@ -122,6 +131,10 @@ class TableWalk:
         self._range = (b"", b"")
         self._give_up_at = self._keepalive_at = inf
         self.held = ChangedKeys()
+
+    def _fail(self, reason: str, changed: ChangedKeys) -> None:
+        self._report_failure(reason)
+        self._abandon(changed)
 
     def _abandon(self, changed: ChangedKeys) -> None:
         self.held.move_to(changed)  # earlier tables of the export may have their old rows

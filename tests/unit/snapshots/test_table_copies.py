@@ -135,6 +135,29 @@ def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
     assert failures == ["the child process was silent for 60 s"]
 
 
+def test_an_unused_export_is_abandoned(monkeypatch):
+    """A slow transfer keeps its export."""
+    closed, failures, now = [], [], 0
+    monkeypatch.setattr(MemoryExport, "take", lambda _: None)
+    monkeypatch.setattr(MemoryExport, "close", lambda _: closed.append(now))
+    source = MemoryEngine()
+    state = GroupState(configuration=initial_configuration(["a"]).encode())
+    source.write(WriteBatch(dict.fromkeys([state_key(1), *KEYS], add_checksum(state.SerializeToString()))))
+    tables = TableWalk(
+        tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
+    )
+    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    copy.next_chunk()
+    for now in range(200):
+        copy.check_export(has_room=True)
+        if now in (0, 59):
+            copy.prepare()
+    assert closed == [119]
+    assert failures == ["the transfer was interrupted or outrun for 60 s"]
+    assert copy.prepare()
+    assert copy.next_chunk().changes
+
+
 async def fail_to_append(self, content):
     raise TableFailed("no space left on device")
 
