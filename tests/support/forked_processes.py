@@ -21,6 +21,8 @@ IMPORTED = [
     "ringhold.node.cli.app",
     "ringhold.node.process.supervision",
     "ringhold.node.server.grpc.queue_server",
+    "ringhold.api.client._blocking.client",
+    "ringhold.api.backup.restoring",
 ]
 
 
@@ -64,12 +66,17 @@ def fork_server() -> ForkServerContext:
 
 def run_command(arguments: Sequence[str], environment: Mapping[str, str], log: str, errors: str) -> None:
     """Called in the new process. Its stdout is appended to `log`, and its stderr to `errors`."""
-    os.environ.clear()
-    os.environ.update(environment)
     for stream, path in ((0, os.devnull), (1, log), (2, errors)):
         opened = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT)
         os.dup2(opened, stream)
         os.close(opened)
+    run_main(arguments, environment)
+
+
+def run_main(arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+    """Runs a command as the main program of this process. Raises SystemExit."""
+    os.environ.clear()
+    os.environ.update(environment)
     sys.argv = ["ringhold", *arguments]
     from ringhold.__main__ import run
 

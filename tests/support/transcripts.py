@@ -10,7 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from .nodes import NodeProcess
+from .shell_commands import forking_ringhold
 
+INSTALLED = Path(sys.executable).parent
 END = "--- end of output"
 STEP = re.compile(r"^\$ (.*\n(?:(?: {4}|>).*\n)*)((?:[^$].*\n)*)", re.MULTILINE)
 """A command and its output. Further lines of the command are indented, or have bash's prompt `>`."""
@@ -19,12 +21,13 @@ STEP = re.compile(r"^\$ (.*\n(?:(?: {4}|>).*\n)*)((?:[^$].*\n)*)", re.MULTILINE)
 def check_transcript(page: Path, node: NodeProcess, folder: Path) -> None:
     """The commands run in `folder`, against a node instead of the default ports. Their output includes stderr."""
     markdown = page.read_text().replace("50052", node.http.partition(":")[2])
-    check_commands(markdown, folder, {**os.environ, "RINGHOLD_ENDPOINTS": node.grpc})
+    with forking_ringhold() as programs:
+        check_commands(markdown, folder, {**os.environ, "RINGHOLD_ENDPOINTS": node.grpc}, programs)
 
 
-def run_script(script: str, folder: Path, environment: Mapping[str, str]) -> str:
+def run_script(script: str, folder: Path, environment: Mapping[str, str], programs: Path) -> str:
     """Returns its output. No process that it has started in the background outlives it."""
-    path = f"{Path(sys.executable).parent}{os.pathsep}{environment['PATH']}"
+    path = os.pathsep.join([str(programs), str(INSTALLED), environment["PATH"]])
     with subprocess.Popen(
         ["bash", "-c", script],
         env={**environment, "PATH": path},
@@ -43,13 +46,13 @@ def run_script(script: str, folder: Path, environment: Mapping[str, str]) -> str
     return printed
 
 
-def check_commands(markdown: str, folder: Path, environment: Mapping[str, str]) -> None:
-    """All commands run in one shell."""
+def check_commands(markdown: str, folder: Path, environment: Mapping[str, str], programs: Path = INSTALLED) -> None:
+    """All commands run in one shell, whose PATH starts with `programs`."""
     text = "".join(re.findall(r"^```console\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE))
     steps = STEP.findall(text)
     assert len(steps) == text.count("$ ")
     script = "".join(f"{command}echo {END}\n" for command, _ in steps)
-    output = run_script(re.sub(r"^> ?", "", script, flags=re.MULTILINE), folder, environment)
+    output = run_script(re.sub(r"^> ?", "", script, flags=re.MULTILINE), folder, environment, programs)
     outputs = re.sub(r" +$", "", output, flags=re.MULTILINE).split(f"{END}\n")[:-1]
     wrong = [
         f"$ {command}{printed}"
