@@ -3,6 +3,7 @@
 import random
 from datetime import UTC, date, datetime
 from functools import partial
+from typing import Any
 
 import pytest
 from model.cluster import client_of
@@ -78,6 +79,27 @@ async def test_not_null_is_listed_and_counted_and_warns_only_when_it_scans(monke
         assert len(await keys_of(query(allow_scan=True))) == await query(allow_scan=True).count() == 9
         by_range = client.query({"a": {"$ne": None, "$gte": 0}}, order_by="-a")
         assert await by_range.count() == len(await keys_of(by_range)) == 8
+
+
+class Reading(BaseModel):
+    __indexes__ = (Index("by_value", "value"),)
+
+    value: Any = None
+    sensor: int = 1
+
+
+@virtual_time
+async def test_a_collection_counts_the_untyped_values_that_it_lists():
+    async with client_of() as client:
+        readings = client.collection(Reading, prefix="r/", key_type=int)
+        await readings.ensure_indexes()
+        await readings.batch([Set(0, Reading()), Set(1, Reading(value=3)), Set(2, Reading(value=4, sensor=2))])
+        query = partial(readings.query, {"value": {"$ne": None}, "sensor": 1})
+        assert await keys_of(query(order_by="-value")) == [1]
+        with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
+            assert await query(order_by="-value").count() == 1
+        with pytest.raises(InvalidRequest, match="no index serves the filter"):
+            await query(order_by="value").count()
 
 
 class Note(BaseModel):

@@ -88,15 +88,17 @@ class AsyncQuery(AsyncResults[Item]):
 
         The nodes count them page by page, and send no records, unless a collection must test their objects.
         """
-        if self._count is not None:
-            return await self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         try:
+            if self._count is not None:
+                return await self._count()
             return await self._count_pages(request)
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not await self._is_served_in_order():
                 raise
         warn_program(COUNT_SCANS)
+        if self._anew is not None:
+            return await self._anew(allow_scan=True, order_by=None, page_token=None).count()
         request.criteria.allow_scan = True
         request.page_token = b""
         return await self._count_pages(request)
