@@ -15,7 +15,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import InvalidRequest, Unsupported
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.filtered import set_filter, with_plain_match
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.bulk.delete_matches import PendingKeys
 from ringhold.ring.access import Permissions, Right
 
@@ -173,6 +174,35 @@ async def test_a_lookup_through_a_claim_and_a_stale_page_have_the_filter():
                 assert page.explanation.Route.Name(page.explanation.route) == f"ROUTE_{route}"
                 request.count_only = True
                 assert (await node.gateway.get_by_index(request, soon(node))).count == len(keys)
+
+
+@virtual_time
+async def test_a_scanning_count_respects_expiry_segments_rights_and_allow_partial(monkeypatch):
+    async with cluster() as made:
+        node = made.node(0)
+        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_counted_max=2))
+        await store(node, {b"%b/%d" % (owner, n): "x" for owner in (b"ann", b"bob") for n in range(9)}, state="open")
+
+        async def count(**options):
+            request = kv_pb2.ScanRequest(prefix=b"", filter=OPEN, count_only=True, **options)
+            return await finish(node, request, node.gateway.scan)
+
+        await node.gateway.mutate(kv_pb2.SetRequest(key=b"brief", value=OPEN.encode(), ttl_ms=1_000), soon(node))
+        assert await count() == 19
+        await pass_time(1.1)
+        assert await count() == sum([await count(segment={"number": n, "total": 2}) for n in range(2)]) == 18
+
+        criteria = {"prefix": b"ann/", "filter": OPEN, "allow_scan": True}
+        request = queries_pb2.QueryRequest(criteria=criteria, count_only=True)
+        ann = Permissions("ann", {Right.READ: (b"ann/",)})
+        assert await finish(node, request, lambda *call: node.gateway.query(*call, ann)) == 9
+
+        for machine in made.machines[1:]:
+            machine.crash(0.0, silently=False)
+        request = kv_pb2.ScanRequest(prefix=b"", filter=OPEN, count_only=True, allow_partial=True)
+        page = await node.gateway.scan(request, soon(node))
+        assert page.missing_partitions
+        assert await count(allow_partial=True) < 18
 
 
 @virtual_time
