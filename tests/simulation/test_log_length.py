@@ -7,7 +7,8 @@ from simulation.checkers.checker import LOG_LENGTH_MAX, long_logs
 from simulation.world import seams
 from simulation.world.patches import patched
 from simulation.world.scripted import GROUP, KEYS, ScriptedCluster
-from simulation.world.simulator import Simulator, run_scenario
+from simulation.world.simulator import COMPACTION_S, Simulator, run_scenario
+from support.virtual_time import pass_time
 
 pytestmark = pytest.mark.long
 
@@ -37,3 +38,25 @@ def test_a_log_that_is_never_compacted_is_a_violation() -> None:
         violations = run_scenario(end_with_long_logs, 0).violations
     assert len(violations) == 3
     assert all(f"entries of the log of group {GROUP} are left" in each for each in violations)
+
+
+async def end_with_logs_for_a_lost_member(simulator: Simulator) -> None:
+    """The member seems to gain whenever the first leader compacts its log. The next leader never hears from it."""
+    cluster = ScriptedCluster(simulator)
+    await cluster.heal()
+    leader, follower, lost = cluster.leader_first()
+    lost.crash(0.0, silently=False)
+    simulator.machines.remove(lost)
+    client = cluster.client(follower)
+    for _ in range(3 * LOG_LENGTH_MAX):
+        await client.set(KEYS[0])
+        await pass_time(0.01)
+    leader.crash(0.0, silently=False)
+    leader.boot()
+    await client.set(KEYS[0])
+    await pass_time(3 * COMPACTION_S)
+    assert simulator._long_logs()
+
+
+def test_a_log_that_is_kept_until_a_lost_member_stops_gaining_is_no_violation() -> None:
+    assert run_scenario(end_with_logs_for_a_lost_member, 0).violations == []

@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 from ringhold.api.limits import Limits
 from ringhold.gossip.core.member import MemberState
 from ringhold.node.membership.identity_conflict import IdentityConflict
+from ringhold.node.raft.progress import GAIN_TIMEOUT_S
 from ringhold.node.raft.replica import SNAPSHOT_TIMEOUT_S
 from ringhold.node.storage.engine import Engine
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, group_of_partition
@@ -348,8 +349,19 @@ class Simulator:
     async def wait_for_compaction(self) -> None:
         """Give a replica that has only just caught up the time to compact its log. `check` reports one that has not."""
         if self._long_logs():
+            if self._has_lost_member():  # a follower can't tell it from one that is catching up, until this timeout
+                await wait_until(lambda: not self._long_logs(), GAIN_TIMEOUT_S)
             await asyncio.sleep(COMPACTION_S)
             await self._wait_until_applied()  # a leader may have appended an entry meanwhile
+
+    def _has_lost_member(self) -> bool:
+        ids = {machine.node_id for machine in self.machines}
+        return any(
+            not ids.issuperset(replica.configuration.members)
+            for machine in self.machines
+            if machine.node is not None
+            for replica in machine.node.replication.replica_set.replicas.values()
+        )
 
     def check(self) -> None:
         """Run all checkers that need the complete history."""
