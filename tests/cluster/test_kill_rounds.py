@@ -17,7 +17,6 @@ def live_through(folder: Path, engine: str, rounds: int) -> Tally:
     return tally
 
 
-@pytest.mark.exhaustive  # tests/chaos/test_transaction_model.py runs the same rounds, with transactions
 def test_crashes_lose_no_write(tmp_path: Path) -> None:
     """Some or all nodes are killed under load and restarted. No write is lost, and all index entries are correct."""
     tally = live_through(tmp_path, "sqlite", ROUNDS)
