@@ -308,7 +308,7 @@ class RunningNode:
             "observe": in_task(self.gateway.observers.serve_observe),
             "confirm": in_task(self.gateway.observers.serve_confirm),
             "claims": at_once(self.claim_audit.lookup.serve),
-            "digest": in_task(self.scrubber.comparison.digests.serve),
+            "digest": in_task(self.scrubber.comparison.serve),
             "padding": at_once(serve_padding),
             "snapshot_advice": at_once(self._snapshot_advisor.serve),
             "relay": in_task(router.relay),

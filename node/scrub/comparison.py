@@ -4,12 +4,12 @@ Nothing is repaired without an operator, because the majority can be wrong.
 """
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Reply, Request
 from ...ring.feature_levels import REPLICA_COMPARISON_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
@@ -41,6 +41,10 @@ class Round(NamedTuple):
     answered: frozenset[str]
     differing: frozenset[str]
     middle_key: bytes
+    votes_against: int = 0
+    """The size of the largest set of `differing` peers that agree with each other."""
+    known_minorities: frozenset[str] = frozenset()
+    """The nodes that the peers have found in a minority, anywhere in the partition."""
 
 
 class ReplicaComparison:
@@ -65,6 +69,15 @@ class ReplicaComparison:
             return []
         others = set(replica.configuration.voting_nodes) - {self._node_id}
         return sorted(others, key=lambda peer: (peer < self._node_id, peer))
+
+    def _known_minorities(self, group: int) -> set[str]:
+        return {node for each in self.differences if each.group == group and each.is_minority for node in each.nodes}
+
+    async def serve(self, request: Request) -> Reply:
+        reply = await self.digests.serve(request)
+        if reply.HasField("digest"):
+            reply.digest.known_minorities.extend(sorted(self._known_minorities(request.digest.group)))
+        return reply
 
     async def ask(self, peer: str, own: RangeDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
         """Whether a peer has the same records as a sealed digest, and its reply."""
@@ -93,16 +106,22 @@ class ReplicaComparison:
             await self.digests.read(own, bounds, is_requested=False)
             if own.bounds != bounds:
                 return Round(peers, peers, own.middle_key)
-            answered, differing = set(), set()
+            answered: set[str] = set()
+            differing: dict[str, int] = {}
+            minorities: set[str] = set()
             largest = own.rows, own.middle_key
             for peer in sorted(peers):
                 with suppress(NotCompared):  # the caller decides whether it needs every peer
                     is_equal, theirs = await self.ask(peer, own, is_requested=False)
                     answered.add(peer)
                     largest = max(largest, (theirs.rows, theirs.middle_key))
+                    minorities.update(theirs.known_minorities)
                     if not is_equal:
-                        differing.add(peer)
-        return Round(frozenset(answered), frozenset(differing), largest[1])
+                        differing[peer] = theirs.digest
+        votes_against = max(Counter(differing.values()).values(), default=0)
+        if len(set(own.by_index.values())) > 1:  # a write between two replies makes equal peers look different
+            votes_against = len(differing)
+        return Round(frozenset(answered), frozenset(differing), largest[1], votes_against, frozenset(minorities))
 
     async def _compare_with_all(self, group: int, bounds: Bounds, peers: frozenset[str]) -> Round:
         compared = await self._compare(group, bounds, peers)
@@ -110,34 +129,37 @@ class ReplicaComparison:
             raise NotCompared("another replica is unavailable")
         return compared
 
-    async def find_difference(self, group: int, bounds: Bounds, needed: frozenset[str]) -> Difference | None:
-        """Read a range again on all voters, of which `needed` must answer. None if they agree."""
+    async def find_difference(self, group: int, bounds: Bounds, peer: str | None = None) -> Difference | None:
+        """Read a range again on all voters, to find where `peer` differs. Without one, all voters must answer."""
         voters = frozenset(self.peers(group))
+        wanted = frozenset([] if peer is None else [peer])
         peers = (await self._compare(group, bounds, voters)).answered
-        if not needed <= peers:
+        if not peers.issuperset(wanted or voters):
             raise NotCompared("another replica is unavailable")
-        first = await self._bisect(group, bounds, peers, frozenset(), reverse=False)
+        first = await self._bisect(group, bounds, peers, wanted, reverse=False)
         if first is None:
             return None
-        first_key, differing = first
+        first_key, compared = first
+        differing = compared.differing
         last = await self._bisect(group, Bounds(first_key, bounds.end), differing, differing, reverse=True)
         if last is None:
             return None  # the record has been deleted meanwhile
-        nodes, is_minority = self._suspects(peers, differing, len(voters) + 1)
+        nodes, is_minority = self._suspects(group, compared)
         return Difference(group, first_key[PREFIX_BYTES:], last[0][PREFIX_BYTES:], nodes, is_minority)
 
     async def _bisect(
         self, group: int, bounds: Bounds, peers: frozenset[str], wanted: frozenset[str], *, reverse: bool
-    ) -> tuple[bytes, frozenset[str]] | None:
-        """The first stored key at which any of `peers` and all of `wanted` differ, with those that do."""
+    ) -> tuple[bytes, Round] | None:
+        """The first stored key at which any of `peers` and all of `wanted` differ, with its comparison."""
         ranges = [bounds]
         while ranges:
             bounds = ranges.pop()
-            _, differing, middle = await self._compare_with_all(group, bounds, peers)
-            if not differing or not wanted <= differing:
+            compared = await self._compare_with_all(group, bounds, peers)
+            if not compared.differing or not wanted <= compared.differing:
                 continue
             if is_single_key(bounds):
-                return bounds.start, differing
+                return bounds.start, compared
+            middle = compared.middle_key
             if not bounds.start <= middle < bounds.end:
                 raise NotCompared("the range has no record to divide it at")
             after = middle + b"\x00"
@@ -145,30 +167,40 @@ class ReplicaComparison:
             ranges += sorted((part for part in parts if part.start < part.end), reverse=not reverse)
         return None
 
-    def _suspects(self, peers: frozenset[str], differing: frozenset[str], voters: int) -> tuple[tuple[str, ...], bool]:
-        """The `nodes` and `is_minority` of a difference."""
-        agreeing = (peers - differing) | {self._node_id}
-        for side, other_side in (agreeing, differing), (differing, agreeing):
-            if 2 * len(other_side) > voters:
-                return tuple(sorted(side)), True
-        return tuple(sorted(agreeing | differing)), False
+    def _suspects(self, group: int, compared: Round) -> tuple[tuple[str, ...], bool]:
+        """The `nodes` and `is_minority` of a difference in one record."""
+        voters = len(self.peers(group)) + 1
+        agreeing = (compared.answered - compared.differing) | {self._node_id}
+        if 2 * len(agreeing) > voters:
+            return tuple(sorted(compared.differing)), True
+        if 2 * compared.votes_against > voters:
+            return tuple(sorted(agreeing)), True
+        return tuple(sorted(agreeing | compared.differing)), False
 
     async def rebuild(self, difference: Difference) -> str:
         """Rebuild the local replica from its leader if it is a suspect, and if that is safe. Returns what was done."""
         group = difference.group
-        if self._node_id not in difference.nodes:
-            return "kept: this node is in the majority"
         # Of two nodes that do this at once, at least one gets no answer. So the last copy is never given up.
         self.digests.withheld.add(group)
         try:
-            await self._compare_with_all(group, first_record(difference), frozenset(self.peers(group)))
+            compared = await self._compare_with_all(group, first_record(difference), frozenset(self.peers(group)))
         except NotCompared as reason:
             return f"kept: {reason}"
         finally:
             self.digests.withheld.remove(group)
+        nodes, is_minority = self._suspects(group, compared)  # `difference` may lack the vote of an unavailable peer
+        if self._node_id not in nodes:
+            return "kept: this node is in the majority"
         leader = self._replica_set.leader(group)
-        if difference.is_minority and leader != self._node_id and leader in difference.nodes:
-            return f"kept: first rebuild the leader, {self._store.node_name(leader)}"
+        sources = compared.answered  # any peer may become the leader
+        if leader is not None and leader != self._node_id:
+            if is_minority and leader in nodes:
+                return f"kept: first rebuild the leader, {self._store.node_name(leader)}"
+            sources = frozenset([leader])
+        # A copy of another minority's records would outvote the last good ones.
+        other_minorities = (compared.known_minorities | self._known_minorities(group)).difference(nodes)
+        if unsafe := sources & other_minorities:
+            return f"kept: it could be copied from {self._store.node_name(min(unsafe))}, which differs in other keys"
         if not self._replica_set.rebuild_from_peers(group, "an operator rebuilds it, because it differs from others"):
             return "kept: there is no other copy"
         return "rebuilding from another replica"
@@ -201,11 +233,11 @@ class ReplicaComparison:
         if not peers:
             return None
         first = first_record(difference)
-        differing = (await self._compare_with_all(group, first, peers)).differing
-        if self._suspects(peers, differing, len(peers) + 1) == (difference.nodes, difference.is_minority):
+        compared = await self._compare_with_all(group, first, peers)
+        if self._suspects(group, compared) == (difference.nodes, difference.is_minority):
             return difference
         end = row_key(group, difference.last_key) + b"\x00"
-        return await self.find_difference(group, Bounds(first.start, end), peers)
+        return await self.find_difference(group, Bounds(first.start, end))
 
 
 def first_record(difference: Difference) -> Bounds:
@@ -216,10 +248,14 @@ def first_record(difference: Difference) -> Bounds:
 class GroupComparison:
     """Compares the records that one scrub reads from one replica, so that this node does not read them twice."""
 
-    def __init__(self, *, comparison: ReplicaComparison, digest: RangeDigest, is_requested: bool) -> None:
+    def __init__(
+        self, *, comparison: ReplicaComparison, digest: RangeDigest, is_requested: bool, asks_all: bool
+    ) -> None:
         self._comparison = comparison
         self._digest = digest
         self._is_requested = is_requested
+        self._asks_all = asks_all
+        """A rebuild must find the difference even if the next voter has the same wrong records."""
         self._peers = deque(comparison.peers(digest.group))
         self._has_read_all = False
         self._is_done = False
@@ -250,7 +286,7 @@ class GroupComparison:
             digest.read_slice(kind_range(Kind.ROW, digest.group).end)
         digest.seal()
         try:
-            difference = await self._ask_one_peer()
+            difference = await self._ask_peers()
             self._failures = 0
         except NotCompared:
             difference = None
@@ -262,16 +298,19 @@ class GroupComparison:
         self._is_done = self._has_read_all or is_futile
         return difference
 
-    async def _ask_one_peer(self) -> Difference | None:
-        """The other voters read the range only if that peer disagrees."""
+    async def _ask_peers(self) -> Difference | None:
+        """Usually, the other voters read the range only if the first available one disagrees."""
         digest = self._digest
         for peer in list(self._peers):
             try:
                 is_equal, _ = await self._comparison.ask(peer, digest, is_requested=self._is_requested)
             except NotCompared:
+                if self._asks_all:
+                    raise
                 self._peers.rotate(-1)
                 continue
-            if is_equal:
+            if not is_equal:
+                return await self._comparison.find_difference(digest.group, digest.bounds, peer)
+            if not self._asks_all or peer == self._peers[-1]:
                 return None
-            return await self._comparison.find_difference(digest.group, digest.bounds, frozenset([peer]))
         raise NotCompared("no other replica is available")

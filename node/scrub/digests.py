@@ -109,10 +109,12 @@ class RangeDigest:
 
     def follow(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Update the digest after an entry. `changes` is the unwritten batch, which includes earlier entries."""
+        start, end = self.bounds
+        if start == end and not self._is_sealed:  # as long as the scrub reads the replica's indexes
+            return
         if changes is not self._batch:
             self._batch = changes
             self._staged = {}
-        start, end = self.bounds
         for key in [key for key in changes if start <= key < end]:
             old = self._staged[key] if key in self._staged else self._engine.get(key)
             new = changes[key]

@@ -348,7 +348,9 @@ class Scrubber:
             return
         with self.comparison.digests.following(group) as digest:
             is_requested = scrub_pass is self._requested
-            compared = GroupComparison(comparison=self.comparison, digest=digest, is_requested=is_requested)
+            compared = GroupComparison(
+                comparison=self.comparison, digest=digest, is_requested=is_requested, asks_all=scrub_pass.rebuilds
+            )
             yield compared
         scrub_pass.replicas_uncompared += compared.has_gaps
 

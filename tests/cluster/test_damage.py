@@ -81,6 +81,12 @@ def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
             (row,) = database.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
             changed = add_checksum(verify_checksum(row)[:-1] + b"w")
             database.execute("UPDATE rows SET value = ? WHERE key = ?", (changed, key))
+        saved = run_ringhold("recover", "salvage", "--data-dir", str(wrong.data_dir), "--partition", "0")
+        assert saved.returncode == 0
+        assert "v" * 99 + "w" in saved.stdout
+        refused = run_ringhold("scrub", "--node", "node-1", "--rebuild", *endpoints)
+        assert refused.returncode != 0
+        assert "were not rebuilt" in " ".join(refused.stderr.split())
         wrong.start()
         wrong.wait_until_ready()
         wait_until(lambda: run_ringhold("health", *endpoints).returncode == 0, "all nodes are connected")

@@ -163,6 +163,48 @@ async def test_two_replicas_have_no_majority_and_are_never_both_rebuilt():
 
 
 @virtual_time
+async def test_three_different_records_have_no_majority():
+    async with filled() as (_, machines):
+        alter(machines[1], KEYS[5])
+        alter(machines[2], KEYS[5], position=8)
+        assert await findings(*machines) == {"n1 and n2 and n3 differ in key '{p}15', and there is no majority"}
+
+
+@virtual_time
+async def test_a_rebuild_counts_the_voter_that_the_scrub_had_missed():
+    async with filled() as (_, (leader, good, _)):
+        alter(leader, KEYS[5])
+        compared = tuple(each.node.groups.node_id for each in (leader, good))
+        tie = Difference(GROUP, KEYS[5], KEYS[5], compared, is_minority=False)
+        assert await good.node.scrubber.comparison.rebuild(tie) == "kept: this node is in the majority"
+
+
+@pytest.mark.parametrize("rank", [0, 1], ids=["leader", "follower"])
+@virtual_time
+async def test_a_rebuild_does_not_copy_another_minority(rank):
+    """Its wrong record would then outvote the last good copy."""
+    async with filled() as (_, machines):
+        wrong = {machines[2]: KEYS[4], machines[rank]: KEYS[6]}
+        for machine, key in wrong.items():
+            alter(machine, key)
+        assert {text.split()[0] for text in await findings(*machines)} == {each.name for each in wrong}
+        assert (REBUILDING in await rebuild(machines[2])) == (rank > 0)
+        assert REBUILDING not in await rebuild(machines[0])
+
+
+@virtual_time
+async def test_a_rebuild_looks_beyond_a_neighbor_with_the_same_wrong_record(monkeypatch):
+    monkeypatch.setattr("simulation.world.machines.REPLICATION_FACTOR_DEFAULT", 5)
+    async with filled(5) as (_, (leader, *others)):
+        neighbor_id = leader.node.scrubber.comparison.peers(GROUP)[0]
+        (neighbor,) = [each for each in others if each.node.groups.node_id == neighbor_id]
+        alter(leader, KEYS[5])
+        alter(neighbor, KEYS[5])
+        assert await rebuild(neighbor) == [f"kept: first rebuild the leader, {leader.name}"]
+        assert await rebuild(leader) == [REBUILDING]
+
+
+@virtual_time
 async def test_writes_expiries_and_divided_entries_start_no_search(monkeypatch):
     """A needless search reports nothing, so it would only show as a slow scrub."""
     monkeypatch.delattr(comparison.ReplicaComparison, "find_difference")

@@ -46,6 +46,9 @@ def scrub_nodes(
         elif report.error is not None:
             print_error(f"{report.node}: {error_message(report.error)}")
             codes.append(exit_code_of(report.error))
+        elif rebuild and report.replicas_uncompared:
+            print_error(f"{report.node}: replicas that could not be compared with all others were not rebuilt")
+            codes.append(ExitCode.UNAVAILABLE)
     if any(report.damage for report in answered):
         codes.append(ExitCode.FAILURE)
     if codes:

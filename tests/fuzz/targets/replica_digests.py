@@ -18,7 +18,7 @@ async def check(data: bytes) -> None:
         async def serve_altered(request: Request):
             if choices.byte() % 4 == 1:
                 request.digest.MergeFrom(choices.message(DigestRequest))
-            reply = await peer.scrubber.comparison.digests.serve(request)
+            reply = await peer.scrubber.comparison.serve(request)
             if choices.byte() % 2:
                 reply.digest.MergeFrom(choices.message(DigestReply))
             return reply

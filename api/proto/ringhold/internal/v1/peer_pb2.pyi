@@ -1229,16 +1229,18 @@ class DigestRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., index_min: _Optional[int] = ..., is_requested: bool = ...) -> None: ...
 
 class DigestReply(_message.Message):
-    __slots__ = ("index", "digest", "rows", "middle_key")
+    __slots__ = ("index", "digest", "rows", "middle_key", "known_minorities")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     MIDDLE_KEY_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_MINORITIES_FIELD_NUMBER: _ClassVar[int]
     index: int
     digest: int
     rows: int
     middle_key: bytes
-    def __init__(self, index: _Optional[int] = ..., digest: _Optional[int] = ..., rows: _Optional[int] = ..., middle_key: _Optional[bytes] = ...) -> None: ...
+    known_minorities: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, index: _Optional[int] = ..., digest: _Optional[int] = ..., rows: _Optional[int] = ..., middle_key: _Optional[bytes] = ..., known_minorities: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class WitnessRequest(_message.Message):
     __slots__ = ()
