@@ -38,6 +38,10 @@ class ScrubReport:
     rebuilding: Sequence[str] = ()
     error: RingholdError | None = None
 
+    @property
+    def own_damage(self) -> int:
+        return sum(not each.is_elsewhere for each in self.damage)
+
 
 def scrub_node(options: ClientOptions, address: str, name: str, rate: int, *, rebuild: bool = False) -> ScrubReport:
     """Scrub a node and return the report, which contains the error if the scrub failed."""
@@ -60,7 +64,7 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int, *, re
                 report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
                 report.damage += message.damage
                 report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]
-                read = f"{size_text(message.bytes)}, {len(report.damage)} damaged"
+                read = f"{size_text(message.bytes)}, {report.own_damage} damaged"
                 bar.update(task, completed=message.groups_done, total=message.groups_total, read=read)
         except grpc.RpcError as error:
             report.error = from_rpc_error(error)
@@ -86,17 +90,17 @@ def scrub_view(reports: Sequence[ScrubReport]) -> OutputView:
         table=lambda: scrub_table(reports),
         json=lambda: {"nodes": nodes},
         plain=lambda: tab_separated(
-            [each.node, each.records, each.bytes, f"{each.seconds:.1f}", len(each.damage), len(each.rebuilding)]
+            [each.node, each.records, each.bytes, f"{each.seconds:.1f}", each.own_damage, len(each.rebuilding)]
             for each in reports
         ),
     )
 
 
 def scrub_table(reports: Sequence[ScrubReport]) -> RenderableType:
-    table = borderless_table("node", figures=["records", "bytes", "seconds", "damaged", "rebuilding"])
+    table = borderless_table("node", figures=["records", "bytes", "seconds", "damaged", "still rebuilding"])
     notes = []
     for report in reports:
-        name, counts = report.node, [str(len(report.damage)), str(len(report.rebuilding))]
+        name, counts = report.node, [str(report.own_damage), str(len(report.rebuilding))]
         table.add_row(styled(name), f"{report.records:,}", size_text(report.bytes), f"{report.seconds:,.1f}", *counts)
         notes += [
             styled(f"{name}: {damage_place(damage)}: {damage.description}; {damage.action}", "bold red")

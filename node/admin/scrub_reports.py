@@ -54,5 +54,9 @@ def encode_damage(damage: Damage) -> cluster_pb2.Damage:
     group = damage.group
     partition = None if group is None or group == SYSTEM_GROUP else partition_of_group(group)
     return cluster_pb2.Damage(
-        partition=partition, is_node_record=group is None, description=damage.description, action=damage.action
+        partition=partition,
+        is_node_record=group is None,
+        description=damage.description,
+        action=damage.action,
+        is_elsewhere=damage.is_elsewhere,
     )

@@ -54,6 +54,8 @@ class Damage(NamedTuple):
     group: int | None
     description: str
     action: str
+    is_elsewhere: bool = False
+    """Whether another replica differs, and this node's is in the majority."""
 
 
 @dataclass(slots=True)

@@ -139,6 +139,7 @@ class Scrubber:
         """Damaged records that were found since the process started."""
         self.claims = claims
         self.comparison = comparison
+        self._node_id = replication.groups.node_id
         self._engine = context.engine
         self._replica_set = replication.replica_set
         self._latency = replication.command_latency
@@ -364,7 +365,8 @@ class Scrubber:
         self.comparison.track(difference)
         self.save()
         action = await self.comparison.rebuild(difference) if scrub_pass.rebuilds else DIFFERENCE_KEPT
-        self._report(scrub_pass, Damage(difference.group, difference_text(report), action))
+        is_elsewhere = self._node_id not in difference.nodes
+        self._report(scrub_pass, Damage(difference.group, difference_text(report), action, is_elsewhere))
 
     async def _end(self, scrub_pass: ScrubPass) -> None:
         scrub_pass.is_done = True

@@ -94,6 +94,8 @@ def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
             ended = run_ringhold(*command, *endpoints)
             assert ended.returncode != 0
             assert "partition 0: node-2 differs from the majority in key 'key:7'" in " ".join(ended.stdout.split())
+        lines = run_ringhold("scrub", "--all", "-o", "plain", *endpoints).stdout.splitlines()
+        assert [line.split()[0] for line in lines if line.split()[4] != "0"] == ["node-2"]
         series = """ringhold_replica_differs{partition="0",replica="node-2",keys="key 'key:7'"} 1.0"""
         assert series in metrics_of(wrong)
         assert run_ringhold("scrub", "--all", "--rebuild", *endpoints).returncode == 2

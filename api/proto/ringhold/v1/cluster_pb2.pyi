@@ -504,11 +504,12 @@ class ScrubProgress(_message.Message):
     def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class Damage(_message.Message):
-    __slots__ = ("partition", "is_node_record", "description", "action", "is_of_node", "what", "done")
+    __slots__ = ("partition", "is_node_record", "description", "action", "is_elsewhere", "is_of_node", "what", "done")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     IS_NODE_RECORD_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
+    IS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
     IS_OF_NODE_FIELD_NUMBER: _ClassVar[int]
     WHAT_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -516,10 +517,11 @@ class Damage(_message.Message):
     is_node_record: bool
     description: str
     action: str
+    is_elsewhere: bool
     is_of_node: bool
     what: str
     done: str
-    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ..., is_of_node: bool = ..., what: _Optional[str] = ..., done: _Optional[str] = ...) -> None: ...
+    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ..., is_elsewhere: bool = ..., is_of_node: bool = ..., what: _Optional[str] = ..., done: _Optional[str] = ...) -> None: ...
 
 class ExplainRequest(_message.Message):
     __slots__ = ("key",)
