@@ -166,7 +166,15 @@ def _flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
             test, operands = _comparison(part)
             if not _folds(operands) and not _needs_steps(operands):
                 comparisons.append((part.path[0], test, _work_of(operands)))
+        elif isinstance(part, Not) and isinstance(part.part, Exists) and len(part.part.path) > 1:
+            # A collection adds {"field.0": {"$exists": false}} to each range, to exclude arrays.
+            comparisons.append((part.part.path[0], _is_no_object, COMPARISON_WORK))
     return comparisons if sum([work for _, _, work in comparisons]) <= _FLAT_WORK_MAX else []
+
+
+def _is_no_object(value: Any) -> bool:
+    """No path leads into a scalar. For an object, only the full `Test` can tell."""
+    return type(value) is not dict
 
 
 def compiled_flat(condition: Condition) -> FlatTest:
@@ -183,7 +191,7 @@ def compiled_flat(condition: Condition) -> FlatTest:
                 return None, 0
             total += work
             if not test(value):
-                return False, total
+                return (None, 0) if test is _is_no_object else (False, total)
         return True, total
 
     return all_hold
