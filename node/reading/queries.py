@@ -204,7 +204,9 @@ def query_in_slices(
         if start:
             yield count * match_work
         pairs = wanted[start : start + count]
-        if rows:
+        if rows and not times:
+            some = [(key, verified_row(group, rows[key])) for key, group in pairs]
+        elif rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
         else:
             if spec.announce is not None and spec.result.with_records:

@@ -108,6 +108,8 @@ def escaped_name(name: str) -> str:
     >>> escaped_name("example.com"), escaped_name("row[0]"), escaped_name("$id")
     ('example\\.com', 'row\\[0]', '$id')
     """
+    if name.isidentifier():
+        return name
     return re.sub(_ESCAPED if _OTHER_NOTATION.search(name) else r"[.:]", r"\\\g<0>", name)
 
 

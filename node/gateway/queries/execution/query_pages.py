@@ -175,7 +175,7 @@ class QueryPages:
         selection = by_criteria(request.criteria, planned)
         sort = planned.sort
         first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
-        if access is not None and access.definition.unique and access.whole_value is not None:
+        if sort is not None and access is not None and access.definition.unique and access.whole_value is not None:
             sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
         if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
             selection = replace(selection, claim_names=[plan.index_name])
