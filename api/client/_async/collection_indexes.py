@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from copy import copy
 from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
@@ -22,7 +21,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
-from .._core.wire import CheckedTuple
+from .._core.wire import CheckedTuple, copy_message
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, derived_values, misplacement
 from .._models.model_declarations import indexes_of_model
@@ -348,7 +347,7 @@ class AsyncPlannedPages:
             return accept(page, *merged)
 
         async def with_filter(text: str) -> Any:
-            sent = copy(request)
+            sent = copy_message(request)
             sent.criteria.filter = text
             if sent.order_by:
                 sent.sort_fields[:] = selection.order.sort_fields
@@ -372,12 +371,12 @@ class AsyncPlannedPages:
         order = self._selection.order
         if not (request.order_by and order.may_be_unconverted):
             return await send(request, accept)
-        unconverted = copy(request)
+        unconverted = copy_message(request)
         unconverted.order_by[:] = order.unconverted
         unconverted.never_sort = True
         if self._is_unconverted:
             return await send(unconverted, accept)
-        by_index = copy(request)
+        by_index = copy_message(request)
         # A program that has such an index would otherwise begin each call with a sort that is beyond the limit.
         by_index.never_sort = not request.page_token and await self._indexes.has_unconverted(
             self._selection, self._timeout

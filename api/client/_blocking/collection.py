@@ -847,7 +847,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             lambda: query(**selection.earlier_criteria()),
         )
 
-        def in_order(record: Record) -> Record[Model, Key] | None:
+        def in_order(record: Record) -> "Record[Model, Key] | None":
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
                 selection.order.check_next(found.value, record.key)
             return found

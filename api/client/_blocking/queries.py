@@ -3,7 +3,6 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from copy import copy
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
@@ -13,6 +12,7 @@ from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.outside_calls import acting_on_matches
+from .._core.wire import copy_message
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .diagnostics import Diagnostics
@@ -54,8 +54,7 @@ class Query(Results[Item]):
         super().__init__(pages, partial(fetch_page, send, pages, diagnostics))
         self._convert = lambda match: match.record
         self._query_pages = pages
-        self._request = QueryRequest()
-        self._request.CopyFrom(pages.request)  # `copy` would serialize it
+        self._request = copy_message(pages.request)
         self._allows_scan = self._request.criteria.allow_scan
         self._selects_all = False
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
@@ -69,7 +68,7 @@ class Query(Results[Item]):
 
     def first(self) -> Item | None:
         """Fetches and returns only the first result, or None. It respects the order, limit, offset and page token."""
-        results = self._restarted(copy(self._request)) if self._anew is None else self._anew()
+        results = self._restarted(copy_message(self._request)) if self._anew is None else self._anew()
         return results._only_first()
 
     def exists(self) -> bool:
@@ -77,7 +76,7 @@ class Query(Results[Item]):
         if not self._selects_all or self._page_token:
             return self.first() is not None
         if self._anew is None:  # any record will do, and a sort of all has a limit
-            request = copy(self._request)
+            request = copy_message(self._request)
             request.ClearField("order_by")
             results = self._restarted(request)
         else:
@@ -108,7 +107,7 @@ class Query(Results[Item]):
         """An index can serve the order of a query without narrowing its filter, as for `$ne: None`."""
         if not self._request.order_by:
             return False
-        request = copy(self._request)
+        request = copy_message(self._request)
         request.limit = 1
         try:
             self._send(request, lambda *_: None)
@@ -203,7 +202,7 @@ class Query(Results[Item]):
 
     def explain(self) -> QueryExplanation:
         """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""
-        pages = self._query_pages.explaining(copy(self._request))
+        pages = self._query_pages.explaining(copy_message(self._request))
         pages.begin(self._page_token)
         while fetch_page(self._send, pages, self._diagnostics) is not None:
             pass

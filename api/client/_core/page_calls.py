@@ -39,7 +39,7 @@ from .calls import (
 )
 from .page_routes import AnyPageRequest, DirectedPageCall, directing_key, observe_claims
 from .split_batch import NODE_LIMITS
-from .wire import PageResponse
+from .wire import PageResponse, copy_message
 
 LEADERS_MAX = 16
 """With more leaders the client asks a gateway, which has connections to all of them anyway."""
@@ -128,8 +128,7 @@ class PageCall(ReadCall[Result]):
         return self._ask_leaders(now)
 
     def _ask_leaders(self, now: float) -> Effect[Result]:
-        request: Any = type(self._query)()
-        request.CopyFrom(self._query)
+        request: Any = copy_message(self._query)
         request.shares = len(self._leaders) + len(self._shares)
         self._kind = type(request)
         left_s = self._deadline - now

@@ -19,7 +19,7 @@ from ..._internal.wire.merge import VALUE_END
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from .calls import CallContext, Effect, Finish, ReadCall, Result
-from .wire import PageRequest
+from .wire import PageRequest, copy_message
 
 AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
 
@@ -50,9 +50,7 @@ def _claim_key(claims: kv_pb2.IndexClaims, values: Sequence[bytes | None]) -> by
 
 def _detached(claims: kv_pb2.IndexClaims) -> kv_pb2.IndexClaims:
     """A copy, because a part of a message keeps the whole response in memory."""
-    copied = kv_pb2.IndexClaims()
-    copied.CopyFrom(claims)
-    return copied
+    return copy_message(claims)
 
 
 def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes | None:

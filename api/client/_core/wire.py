@@ -1,7 +1,6 @@
 """Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
 from collections.abc import Iterable, Mapping, MutableSequence
-from copy import copy
 from dataclasses import fields
 from typing import Any, Self, TypeAlias, TypeVar
 
@@ -91,6 +90,7 @@ from .cluster_operations import (
     SetReplicationFactor,
 )
 
+AnyMessage = TypeVar("AnyMessage", bound=Message)
 Result = TypeVar("Result")
 Filtered = TypeVar("Filtered", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
 
@@ -350,7 +350,7 @@ def select_fields(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, fields: 
         if isinstance(wanted, Between | StartsWith):
             select_range(field, wanted)
             if excludes_start(wanted):
-                field.range_after.CopyFrom(copy(field.range))
+                field.range_after.CopyFrom(copy_message(field.range))
             continue
         field.any_of.SetInParent()
         for each in wanted.values if isinstance(wanted, AnyOf) else (wanted,):
@@ -585,3 +585,10 @@ def topology_of(answer: cluster_pb2.TopologyResponse) -> ClusterTopology:
 
 def explanation_of(key: bytes, answer: cluster_pb2.ExplainResponse) -> Explanation:
     return result_of(Explanation, answer, key=key, leader=answer.leader or None, indexes=indexes_of(answer.indexes))
+
+
+def copy_message(message: AnyMessage) -> AnyMessage:
+    """Faster than `copy.copy`, which serializes and parses the message."""
+    copied = type(message)()
+    copied.CopyFrom(message)
+    return copied

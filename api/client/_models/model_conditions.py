@@ -217,7 +217,8 @@ class ObjectTests:
         else:
             test = self._of_value(field, condition)
             test = partial(_holds_for_it_or_an_element, test) if with_elements else test
-        return lambda value: any(map(test, shown_at(value, path)))
+        read = path_reader(self._model, path)
+        return lambda value: any(map(test, read(value)))
 
     def _of_array(self, field: FieldDescriptor, condition: ElementMatch) -> Test:
         if not field.may_be_array:
@@ -262,7 +263,10 @@ class ObjectTests:
 
 
 def all_hold(tests: Sequence[Test], value: Any) -> bool:
-    return all(test(value) for test in tests)
+    for test in tests:  # noqa: SIM110 - it runs for each record, and a generator is slower
+        if not test(value):
+            return False
+    return True
 
 
 def any_holds(tests: Sequence[Test], value: Any) -> bool:
@@ -298,6 +302,20 @@ def shown_at(value: Any, path: Path) -> Iterator[Any]:
     else:
         named = (members(value) or {}).items()
         yield from shown_at(next((each for name, each in named if key_text(name) == path[0]), MISSING), path[1:])
+
+
+def path_reader(model: type, path: Path) -> Callable[[Any], Iterator[Any]]:
+    """Returns `shown_at` for one path. It reads a top-level field of the model directly."""
+    if len(path) != 1 or path[0] not in model_fields(model):
+        return partial(shown_at, path=path)
+    (name,) = path
+
+    def read(value: Any) -> Iterator[Any]:
+        if type(value) is model and (shown := getattr(value, name, MISSING)) is not msgspec.UNSET:
+            return iter((shown,))
+        return shown_at(value, path)
+
+    return read
 
 
 def comparable(value: Any) -> Any:
@@ -386,6 +404,8 @@ def _is_same_array(tests: Sequence[Test], value: Any) -> bool:
 
 def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -> bool:
     """As for the nodes, a value of another type is neither equal nor ordered. But a bool may have the default 1."""
+    if type(shown) is type(meant) is int and relation in ORDERS:
+        return bool(ORDERS[relation](shown, meant))
     value = comparable(shown)
     if (isinstance(value, bool) != isinstance(meant, bool) and field.kinds != [bool]) or is_nan(value):
         return False

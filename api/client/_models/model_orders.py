@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -16,7 +16,7 @@ from ..._internal.indexes.sort_orders import notation_advice, order_fields
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import OrderBy
-from .model_conditions import comparable, is_nan, shown_at
+from .model_conditions import comparable, is_nan, path_reader
 from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
 from .model_filters import Translation
 from .model_indexes import CASELESS, is_number
@@ -48,6 +48,7 @@ class ModelOrder:
         self.is_mixed = len(set(self._directions)) > 1
         self.times: list[FieldDescriptor] = []
         self._checked: list[FieldDescriptor] = []
+        self._readers: list[Callable[[Any], Iterator[Any]]] = []
         self._last: list[tuple[bool, Any]] | None = None
         for place, text in enumerate(texts):
             found = _ORDER_FIELD.fullmatch(text)
@@ -76,6 +77,7 @@ class ModelOrder:
             has_own_order = not (options or field.is_untyped or any(each.is_array for each in field.steps))
             if has_own_order and len(self._checked) == place:
                 self._checked.append(field)
+                self._readers.append(path_reader(model, field.names))
             if not place:
                 self.condition = condition_for_index(model, field, narrowed)
                 self.condition_in_0_3 = {} if field.has_computed_default else self.condition
@@ -97,7 +99,7 @@ class ModelOrder:
         """Raises ModelMismatch if the object of a result belongs before that of the last one."""
         if not self._checked:
             return
-        shown = [comparable(next(shown_at(value, each.names))) for each in self._checked]
+        shown = [comparable(next(read(value))) for read in self._readers]
         place = [(False, None) if each is None or is_nan(each) else (True, each) for each in shown]
         last = self._last
         self._last = place

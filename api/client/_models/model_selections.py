@@ -140,7 +140,7 @@ class ModelFilter:
         parts = [self._of_member(name, condition, inner) for name, condition in given.items()]
         tests = [each.test for each in parts]
         return Part(
-            lambda value: all_hold(tests, value),
+            partial(all_hold, tests),
             with_filters(all_of([each.sent for each in parts]), met),
             all_of([each.as_written for each in parts]),
             joined([each.doubts for each in parts]),
@@ -155,7 +155,7 @@ class ModelFilter:
         tests = [each.test for each in parts]
         combine = all_hold if name == "$and" else any_holds
         return Part(
-            lambda value: combine(tests, value),
+            partial(combine, tests),
             {name: [each.sent for each in parts]},
             {name: [each.as_written for each in parts]},
             joined([each.doubts for each in parts]),
@@ -392,7 +392,7 @@ def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None
 
 def warn_of_case(model: type, path: str, condition: Any) -> None:
     """`find` ignores the case there, and a unique index does, so a program expects the same of a filter."""
-    indexed = {field for each in getattr(model, "__indexes__", ()) for field in each._unsigned_fields}
+    indexed = {without_sign(field) for each in getattr(model, "__indexes__", ()) for field in each.fields}
     if path + CASELESS not in indexed or path in indexed:
         return
     operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
@@ -411,7 +411,8 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
     """Of the indexes whose first field is `narrowed`."""
     for declared in getattr(model, "__indexes__", ()):
-        if (fields := [each.removesuffix(CASELESS) for each in declared._unsigned_fields])[0] in narrowed:
+        if without_sign(declared.fields[0]).removesuffix(CASELESS) in narrowed:
+            fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
             yield IndexedPaths(fields, possible_texts(model, declared.filter) if declared.filter else [])
     for index in undeclared:
         if (fields := [each.path if each else "" for each in indexed_fields(model, index)])[0] in narrowed:

@@ -6,10 +6,13 @@ from typing import Annotated, Literal
 from uuid import UUID, uuid4
 
 import pytest
+from msgspec import UNSET
 from pydantic import AfterValidator, BaseModel, Field, PlainSerializer
 
 from ringhold import Index, InvalidRequest, ModelMismatch
 from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api._internal.slicing import finished
+from ringhold.api.client._models.model_conditions import path_reader, shown_at
 from ringhold.api.client._models.model_lookups import lookup_in
 from ringhold.api.client._models.model_selections import PlannedSelection
 from ringhold.api.client._models.model_shards import keys_of
@@ -95,3 +98,21 @@ def test_an_equality_parses_as_with_the_general_parser(form):
         listed = parse_filter(f'{{"a":{{"$in":[{operand}]}}}}')
         for value in ("", "é}", 0, False, "-70.0", -7, 2**300, UUID(int=171).hex, None, [0], {}):
             assert direct.test_flat({"a": value}) == listed.test_flat({"a": value})
+
+
+@pytest.mark.parametrize("inner", ["a.0", "a.b.c"])
+def test_a_range_that_excludes_arrays_has_a_flat_test_for_scalars(inner):
+    """A collection sends such filters. `$exists` alone also reaches the values that the range rejects."""
+    for bound in ('"a":{"$gte":1},', ""):
+        parsed = parse_filter(f'{{{bound}"{inner}":{{"$exists":false}}}}')
+        for document in ({}, *({"a": each} for each in (0, 1, "text", None, True))):
+            assert parsed.test_flat(document) == (finished(parsed.test(document)), sum(parsed.test(document)))
+    for value in ([], [1], {}, {"0": 1, "b": {"c": 1}}):
+        assert parsed.test_flat({"a": value}) == (None, 0)
+
+
+def test_a_field_is_read_directly_as_by_its_path():
+    rows = [Row.model_construct(number=each) for each in (1, None, [1, 2], UNSET)]
+    for path in (("number",), ("number", "0"), ("unknown",), ()):
+        for value in (*rows, rows, Row.model_construct(), {"number": 2}):
+            assert list(path_reader(Row, path)(value)) == list(shown_at(value, path))
