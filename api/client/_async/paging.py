@@ -46,7 +46,10 @@ PAUSE_S_MAX = 1.0
 async def next_page(sender: AsyncSender, pages: Pages, timeout_s: float) -> list[Any] | None:
     async def fetch() -> list[Any] | None:
         call = sender.core.page(pages, timeout_s)
-        return None if call is None else await sender.run(call)
+        if call is None:
+            return None
+        items: list[Any] = await sender.run(call)
+        return items
 
     return await fetch_and_resize(pages, fetch)
 

@@ -47,7 +47,10 @@ PAUSE_S_MAX = 1.0
 def next_page(sender: Sender, pages: Pages, timeout_s: float) -> list[Any] | None:
     def fetch() -> list[Any] | None:
         call = sender.core.page(pages, timeout_s)
-        return None if call is None else sender.run(call)
+        if call is None:
+            return None
+        items: list[Any] = sender.run(call)
+        return items
 
     return fetch_and_resize(pages, fetch)
 
