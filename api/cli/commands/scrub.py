@@ -22,7 +22,7 @@ def scrub_nodes(
         bool, option("--rebuild", "Rebuild the replicas of `--node` that differ, unless they are in the majority.")
     ] = False,
 ) -> None:
-    """Read all stored data, compare replicas, and repair what is damaged.
+    """Check stored data, repair damage and compare replicas.
 
     Damaged data is repaired in place or rebuilt from other replicas. Differences between replicas are only reported.
     The exit code is 1 if either was found. Ctrl-C stops the scrub.
