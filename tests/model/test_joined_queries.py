@@ -141,10 +141,31 @@ async def test_many_callers_share_few_requests_however_slow_nine_nodes_are(monke
     async with shop(nodes=9) as (cluster, client):
         await outcome(find(client, "a"))
         sizes = [await queries_per_request(cluster, client, latency_s) for latency_s in (0.01, 0.2)]
-        monkeypatch.setattr(joining, "CROWDED_COLLECTING_S_MAX", joining.COLLECTING_S_MAX)
+        monkeypatch.setattr(joining, "CROWDED_COLLECTING_S_MAX", 0.0)
         without = await queries_per_request(cluster, client, 0.2)
     assert min(sizes) > 20
     assert without < 10
+
+
+@virtual_time
+async def test_steady_lookups_are_not_refused_while_larger_requests_would_keep_up(monkeypatch):
+    """The nodes answer about two requests a second, as small ones do during a restart."""
+    async with shop() as (_, client):
+        expected = await outcome(find(client, "a"))
+        send_all = client._sender.connections.send_all
+        processor = asyncio.Lock()
+
+        async def slowly(sends):
+            async with processor:
+                await pass_time(0.45)
+            return await send_all(sends)
+
+        async def call(after_s):
+            await pass_time(after_s)
+            return await outcome(find(client, "a", timeout=10))
+
+        monkeypatch.setattr(client._sender.connections, "send_all", slowly)
+        assert await asyncio.gather(*(call(number / 25) for number in range(400))) == [expected] * 400
 
 
 @virtual_time

@@ -22,6 +22,9 @@ CROWDED_COLLECTING_S_MAX = 0.25
 """With so many in flight, it collects until one of them ends, for at most this long. Else slow answers would keep the
 callers in many small parties, which cost each leader as much as large ones, and so make the answers slower still."""
 
+BACKLOG_MAX = 4
+"""Each further request in flight adds that time again, up to this factor."""
+
 HURRIED_SHARE = 0.2
 """A member ends the collecting if that could take more than this share of its time. The first allows half as much."""
 
@@ -87,8 +90,10 @@ class Party:
         return bool(self._shape.sent) and self._shape.collecting is self
 
     def collecting_s(self) -> float:
-        is_crowded = len(self._shape.sent) >= IN_FLIGHT_ENOUGH
-        return min(CROWDED_COLLECTING_S_MAX if is_crowded else COLLECTING_S_MAX, self._timeout_s / 10)
+        """Grows with the backlog. At a fixed rate, parties would pile up in the window until it refuses them."""
+        backlog = min(len(self._shape.sent) - IN_FLIGHT_ENOUGH + 1, BACKLOG_MAX)
+        seconds = max(COLLECTING_S_MAX, backlog * CROWDED_COLLECTING_S_MAX)
+        return min(seconds, self._timeout_s / 10)
 
     def wake_first(self) -> None:
         if (wake := self.members[0].wake) is not None:
