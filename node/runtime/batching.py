@@ -14,7 +14,7 @@ IDLE_ITERATIONS = 8
 ITERATIONS_MAX = 32
 """The longest wait, in iterations of the event loop."""
 
-WAIT_S_MAX = 0.025
+WAIT_S_MAX = 0.06
 """The wait also ends with the iteration that reaches this time. On a node that lacks CPU, each iteration is long and
 brings new operations, so every step of a write would wait for a second. Lowering it makes batches smaller."""
 

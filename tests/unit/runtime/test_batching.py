@@ -8,7 +8,7 @@ from support.virtual_time import virtual_time
 from ringhold.node.runtime.batching import ITERATIONS_MAX, coalesce
 
 
-@pytest.mark.parametrize(("iteration_s", "iterations"), [(0.0001, ITERATIONS_MAX), (0.01, 3), (0.1, 1)])
+@pytest.mark.parametrize(("iteration_s", "iterations"), [(0.0001, ITERATIONS_MAX), (0.025, 3), (0.1, 1)])
 @virtual_time
 async def test_long_iterations_end_the_wait(monkeypatch, iteration_s, iterations):
     """Operations arrive in every iteration of a node that lacks CPU, and its writes must not wait for all of them."""
