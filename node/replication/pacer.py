@@ -18,6 +18,9 @@ SLOWDOWN_MAX = 2.0
 GOOD_P99_S = 0.005
 """A p99 below this is always acceptable."""
 
+BAD_P99_S = 1.0
+"""A p99 above this is never acceptable. After a restart or an overload, the baseline is missing or far too high."""
+
 FACTOR_MIN = 1 / 8
 """The lowest rate. Every job must finish: a replica that waits for a snapshot can't replace a failed one."""
 
@@ -98,7 +101,9 @@ class Pacer:
 
     def _is_too_slow(self, p99_s: float, now: float) -> bool:
         """Whether jobs are in progress and delay commands."""
-        baseline_s = self._command_latency.baseline_p99_s
-        if baseline_s is None or self._command_latency.is_baseline(now):
+        if self._command_latency.is_baseline(now):
             return False
-        return p99_s > max(GOOD_P99_S, SLOWDOWN_MAX * baseline_s)
+        if p99_s > BAD_P99_S:
+            return True
+        baseline_s = self._command_latency.baseline_p99_s
+        return baseline_s is not None and p99_s > max(GOOD_P99_S, SLOWDOWN_MAX * baseline_s)

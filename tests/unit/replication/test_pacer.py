@@ -155,6 +155,14 @@ def test_the_rate_is_not_lowered_without_a_baseline() -> None:
     assert load.pass_seconds(20, 500.0, is_transferring=True) == [1.0] * 20
 
 
+@pytest.mark.parametrize("baseline_seconds", [0, 20])
+def test_very_slow_commands_lower_the_rate_whatever_the_baseline(baseline_seconds) -> None:
+    """A node that has just restarted has no baseline, or one from the time when it was catching up."""
+    load = Load()
+    load.pass_seconds(baseline_seconds, 1500.0)
+    assert load.pass_seconds(10, 1500.0, is_transferring=True)[-1] == FACTOR_MIN
+
+
 def test_the_rate_is_not_lowered_without_transfers() -> None:
     """Slow commands are then not the fault of snapshots."""
     load = Load()
