@@ -114,6 +114,8 @@ class Applier:
         """The groups that have had postponed rows since the last moment at which no group had any."""
         self.backlog: dict[int, list[EntryToApply]] = {}
         """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
+        self._late: set[int] = set()
+        """The groups that have a backlog because a slice ran out of time before it reached them."""
 
     def take_slices(self, replicas: Iterable[Replica[PendingCommand]]) -> list[list[EntryToApply]]:
         """Take the committed entries of the replicas, cut into slices. There is always at least one slice."""
@@ -141,10 +143,31 @@ class Applier:
         return slices
 
     def take_backlog(self) -> list[list[EntryToApply]]:
-        """Take the backlog of the group whose turn it is, cut into slices. What `apply` leaves is its new backlog."""
-        entries = self.backlog.pop(self._next_in_turn())
+        """Take the backlog whose turn it is, cut into slices. What `apply` leaves is the new backlog."""
+        group = self._next_in_turn()
+        is_current = self.backlog[group][0].state_machine is self.state_machines.get(group)
+        if group in self._late and is_current and not self._have_postponed:
+            return self._cut(self._take_late())
+        self._late.discard(group)
+        entries = self.backlog.pop(group)
         by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
         return [slice_ for _, some in by_machine for slice_ in self._cut(some)]
+
+    def _take_late(self) -> list[EntryToApply]:
+        """Late groups share one turn, because nothing suggests that their entries are heavy.
+
+        A CPU limit pauses the node in the middle of a slice. One cycle for each group would then take seconds.
+        """
+        taken: list[EntryToApply] = []
+        size = 0
+        for group, entries in list(self.backlog.items()):
+            if size >= self.config.bytes_max:  # nothing is stored during a turn
+                break
+            if group in self._late and entries[0].state_machine is self.state_machines.get(group):
+                self._late.remove(group)
+                taken += self.backlog.pop(group)
+                size += sum(len(each.committed.entry.encoded) for each in entries)
+        return taken
 
     def _next_in_turn(self) -> int:
         """An index query needs one moment at which none of its groups has postponed rows.
@@ -188,6 +211,8 @@ class Applier:
             if group in failures:
                 continue
             is_late = applied and self._slice.spend(0)
+            if is_late and group not in backlog and group != applied[-1].group:
+                self._late.add(group)
             if is_late or group in backlog or staged.bytes_read + staged.cost.work >= work_max:
                 self._put_back(each)
                 continue

@@ -1,7 +1,7 @@
 """Slows index builds, snapshot transfers, backups and scrubs down while they delay the commands of clients.
 
 Additive increase, multiplicative decrease, as in TCP's congestion control: the rate is halved if the p99 of commands is
-more than twice the baseline, and grows in steps otherwise. Pure. See docs/internals/network.md, "Background work".
+over twice the baseline or about a second, and grows otherwise. Pure. See docs/internals/network.md, "Background work".
 """
 
 from enum import Enum, auto

@@ -278,9 +278,9 @@ class WriteLoop:
             self._finish_sync()  # or a long cycle would look like a stuck sync, and leaderships would move
 
     async def _apply_backlog(self) -> None:
-        """Apply the backlog of one group, until a slice reaches its limit of bytes again."""
+        """Apply the backlog whose turn it is, until a slice reaches its limit of bytes again."""
         for slice_ in self._applier.take_backlog():
-            is_applied = slice_[0].group not in self._applier.backlog
+            is_applied = any(each.group not in self._applier.backlog for each in slice_)
             self._write(slice_, ())
             if is_applied:
                 self.has_applied.set()  # queries may wait for a part of an entry

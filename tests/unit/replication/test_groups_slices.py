@@ -11,8 +11,9 @@ from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.replication import write_loop
-from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.replication.applier import Applier, ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig
+from ringhold.node.runtime.slices import Slice
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
@@ -80,6 +81,26 @@ async def test_an_entry_has_a_limited_size(applied: list[int]) -> None:
         ]
         await asyncio.gather(*futures)
     assert [commands for commands in applied if commands] == [2, 1, 1]
+
+
+@virtual_time
+async def test_groups_that_a_paused_slice_has_not_reached_share_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A CPU limit pauses the node during the first entry. The other groups do not need a write cycle each."""
+    turns = []
+    take_backlog = Applier.take_backlog
+
+    def note_turn(self):
+        slices = take_backlog(self)
+        turns.append({each.group for slice_ in slices for each in slice_})
+        return slices
+
+    spend = Slice.spend
+    groups = range(1, 11)
+    async with leading_groups(MemoryEngine(), groups, GroupsConfig()) as replicas:
+        monkeypatch.setattr(Applier, "take_backlog", note_turn)
+        monkeypatch.setattr(Slice, "spend", lambda self, work: spend(self, work) if work else not turns)
+        await asyncio.gather(*(propose(replicas, group, set_of(b"k"), request_id=b"r") for group in groups))
+    assert turns == [set(groups[1:])]
 
 
 class SizingEngine(MemoryEngine):
