@@ -3,8 +3,7 @@
 import asyncio
 import selectors
 import time
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 Poll: TypeAlias = Callable[[bool], bool]
@@ -15,6 +14,12 @@ Returns whether it has scheduled callbacks, so that the loop must not wait.
 
 GIVE_WAY_S_MAX = 0.001
 """See `next_idle_slice`. Higher: a busy node answers short requests sooner, and long reads later."""
+
+TURN_SHARE = 0.5
+TURN_S_MAX = 0.005
+"""A turn lasts for this share of the time that it has given way, at most this long. A node that lacks CPU has long
+iterations, so a single slice in each would leave queries a few percent of its time. Higher: short requests wait longer.
+"""
 
 
 class PollingSelector(selectors.DefaultSelector):
@@ -39,6 +44,32 @@ class PollingSelector(selectors.DefaultSelector):
         return events
 
 
+class Turns:
+    """Lets the tasks of expensive requests run one after the other, with other callbacks in between."""
+
+    def __init__(self, loop: "NodeEventLoop") -> None:
+        self._loop = loop
+        self._lock = asyncio.Lock()
+        self._task_id = 0
+        """Identifies the task that has the turn. A reference would keep its result in memory."""
+        self._ends_at = 0.0
+
+    async def wait(self, give_way_s_max: float) -> None:
+        """Returns at once during the task's turn. The next turn first gives way for at least one iteration."""
+        now = self._loop.time
+        task_id = id(asyncio.current_task())
+        if task_id == self._task_id and now() < self._ends_at:
+            return
+        async with self._lock:
+            began_at = now()
+            await asyncio.sleep(0)
+            while now() - began_at < give_way_s_max and self._loop.has_ready_callbacks:  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0)
+        resumed_at = now()
+        self._task_id = task_id
+        self._ends_at = resumed_at + min(TURN_S_MAX, TURN_SHARE * (resumed_at - began_at))
+
+
 class NodeEventLoop(asyncio.SelectorEventLoop):
     """asyncio's event loop with a PollingSelector."""
 
@@ -47,8 +78,7 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._polling_selector = PollingSelector(self.time)
         super().__init__(self._polling_selector)
-        self.slice_lock = asyncio.Lock()
-        """See `next_slice`."""
+        self.turns = Turns(self)
 
     @property
     def idle_s(self) -> float:
@@ -81,12 +111,10 @@ async def next_slice() -> None:
     """Wait for the turn of an expensive request to use the event loop for a millisecond or two (P8, P12).
 
     After a plain `asyncio.sleep(0)`, each iteration would run a slice of every such request, and a cheap request, which
-    needs a few iterations, would wait for all of them several times. On a NodeEventLoop the slices take turns instead,
+    needs a few iterations, would wait for all of them several times. On a NodeEventLoop they take turns instead,
     one in every second iteration.
     """
-    loop = asyncio.get_running_loop()
-    async with loop.slice_lock if isinstance(loop, NodeEventLoop) else nullcontext():
-        await asyncio.sleep(0)
+    await _next_turn(0.0)
 
 
 async def next_idle_slice() -> None:
@@ -95,12 +123,9 @@ async def next_idle_slice() -> None:
     A task that has slept runs before the events that have arrived meanwhile. So a short request would wait for a slice
     in each of the iterations that it needs. This way it waits only for the slice during which it has arrived.
     """
+    await _next_turn(GIVE_WAY_S_MAX)
+
+
+def _next_turn(give_way_s_max: float) -> Awaitable[None]:
     loop = asyncio.get_running_loop()
-    if not isinstance(loop, NodeEventLoop):
-        await asyncio.sleep(0)
-        return
-    async with loop.slice_lock:
-        ends_at = loop.time() + GIVE_WAY_S_MAX
-        await asyncio.sleep(0)
-        while loop.has_ready_callbacks and loop.time() < ends_at:  # noqa: ASYNC110 - no event says that
-            await asyncio.sleep(0)
+    return loop.turns.wait(give_way_s_max) if isinstance(loop, NodeEventLoop) else asyncio.sleep(0)

@@ -2,11 +2,44 @@
 
 import asyncio
 import socket
+from types import SimpleNamespace
 
 import pytest
 
 from ringhold.node.runtime import event_loop
 from ringhold.node.runtime.event_loop import NodeEventLoop, next_idle_slice, next_slice
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    """Time passes only where a test says so."""
+    clock = SimpleNamespace(now=0.0)
+    monkeypatch.setattr(NodeEventLoop, "time", staticmethod(lambda: clock.now))
+    return clock
+
+
+@pytest.mark.parametrize("pause", [next_slice, next_idle_slice])
+@pytest.mark.parametrize(("iteration_ms", "slices"), [(1.1, 1), (4, 4), (100, 9)])
+def test_a_turn_grows_with_the_time_that_other_work_takes(clock, pause, iteration_ms, slices):
+    """Otherwise writes and Gets would starve the queries of a saturated node. A turn still ends after 5 ms."""
+    order = []
+
+    async def work_in_slices(name):
+        for _ in range(2 * slices):
+            await pause()
+            clock.now += 0.0006
+            order.append(name)
+
+    async def run():
+        both = asyncio.gather(work_in_slices("a"), work_in_slices("b"))
+        while not both.done():
+            clock.now += iteration_ms / 1000
+            order.append(" ")
+            await asyncio.sleep(0)
+
+    with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
+        runner.run(run())
+    assert "".join(order).split() == ["a" * slices, "b" * slices] * 2
 
 
 def test_other_work_runs_between_any_two_slices() -> None:
