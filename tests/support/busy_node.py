@@ -76,7 +76,13 @@ class BusyNode:
 
     async def set_through(self, core: ClientCore, size: int = 0) -> None:
         """A Set with all attempts that the client makes. Raises its error."""
-        call: Call[Any] = core.mutate(Set(b"k", b"v"))
+        await self._run(core.mutate(Set(b"k", b"v")), size)
+
+    async def get_through(self, core: ClientCore) -> None:
+        """A Get, which passes no admission."""
+        await self._run(core.get(b"k", None), 0)
+
+    async def _run(self, call: Call[Any], size: int) -> None:
         effect = call.start(now())
         while isinstance(effect, SendRequest | Sleep):
             if isinstance(effect, Sleep):
@@ -90,6 +96,8 @@ class BusyNode:
     async def _answer(self, send: SendRequest, size: int) -> ResponseReceived | AttemptFailed:
         if isinstance(send.request, cluster_pb2.TopologyRequest):
             return ResponseReceived(topology())
+        if isinstance(send.request, kv_pb2.GetRequest):
+            return ResponseReceived(kv_pb2.GetResponse(version=1, header=header(b"k")))
         try:
             await self.serve(size, timeout_s=send.timeout_s, refusals=int(dict(send.metadata).get(REFUSALS_KEY, 0)))
         except RingholdError as error:

@@ -339,7 +339,9 @@ class Call(ABC, Generic[Result]):
             self._on_response = self._on_error = None
         if isinstance(event, ResponseReceived):
             self._context.routing.mark_reachable(self._address)
-            self._context.retry_budget.answers += 1
+            budget = self._context.retry_budget
+            budget.answers += 1
+            budget.answered_gets += self._kind is GetRequest
             return on_response(event.response, now) if on_response else self._handle_response(event.response, now)
         assert isinstance(event, AttemptFailed), "only a call that returns SendAll gets AllEnded"
         if isinstance(event.error, ClusterMismatch):
@@ -508,7 +510,7 @@ class Call(ABC, Generic[Result]):
             self._window.record_refusal(now)
         self._refusals += 1
         if self._refusals == 1:
-            budget.record_refused_call(now)
+            budget.record_refused_call(now, is_get=self._kind is GetRequest)
         if self._is_out_of_budget(now):
             if not self._is_held:
                 budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000

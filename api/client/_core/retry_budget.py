@@ -26,6 +26,8 @@ class RetryBudget:
 
     def __init__(self) -> None:
         self.answers = 0
+        self.answered_gets = 0
+        """Part of `answers`. Nodes answer Gets while they refuse all else, so these must not hide an overload."""
         self.failures = 0
         """The attempts that have failed and are repeated, other than those refused as OVERLOADED."""
         self.held_until: dict[tuple[type, str], float] = {}
@@ -35,13 +37,16 @@ class RetryBudget:
         self._answers_when_filled = 0
         self._interval_ends_at = -inf
         self._answers_before_interval = 0
+        self._gets_before_interval = 0
+        self._has_refused_get = False
         self._refused_calls = 0
         self._excess_intervals = 0
 
-    def record_refused_call(self, now: float) -> None:
+    def record_refused_call(self, now: float, *, is_get: bool) -> None:
         """A call was refused for the first time."""
         self._end_interval(now)
         self._refused_calls += 1
+        self._has_refused_get |= is_get
 
     def is_exhausted(self, now: float) -> bool:
         """Whether calls that were refused should fail."""
@@ -67,10 +72,15 @@ class RetryBudget:
         if now < self._interval_ends_at:
             return
         ratio = EXCESS_RATIO if self._excess_intervals < EXCESS_INTERVALS_MAX else LASTING_EXCESS_RATIO
-        has_excess = self._refused_calls > ratio * (self.answers - self._answers_before_interval)
+        answers = self.answers - self._answers_before_interval
+        if not self._has_refused_get:
+            answers -= self.answered_gets - self._gets_before_interval
+        has_excess = self._refused_calls > ratio * answers
         has_gap = now >= self._interval_ends_at + INTERVAL_S
         self._excess_intervals = self._excess_intervals + 1 if has_excess and not has_gap else 0
         if self._excess_intervals < EXCESS_INTERVALS_MAX:
             self.held_until.clear()
         self._interval_ends_at = now + INTERVAL_S
         self._answers_before_interval, self._refused_calls = self.answers, 0
+        self._gets_before_interval = self.answered_gets
+        self._has_refused_get = False

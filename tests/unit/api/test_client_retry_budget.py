@@ -8,6 +8,8 @@ from support.busy_node import BusyNode, Ended, goodput, now, open_loop, reasons,
 from support.client_core import core_with_topology
 from support.virtual_time import pass_time, virtual_time
 
+from ringhold.api.client._core.retry_budget import RetryBudget
+
 pytestmark = pytest.mark.long
 
 
@@ -27,6 +29,25 @@ async def test_a_lasting_overload_is_reported_at_once(factor: int) -> None:
     assert {each.seconds for each in steady if each.reason != "OK"} == {0}
     assert goodput(calls, 6, 9) >= 0.95 * 40
     assert now() < 9 + 2
+
+
+@virtual_time
+async def test_answered_gets_do_not_hide_an_overload() -> None:
+    node, core = BusyNode(capacity=40), core_with_topology()
+    sets, gets = await asyncio.gather(
+        open_loop(partial(node.set_through, core, 2_500), 160, 9), open_loop(partial(node.get_through, core), 200, 9)
+    )
+    assert reasons(gets) == {"OK"}
+    assert {each.seconds for each in sets if each.started_at > 6 and each.reason != "OK"} == {0}
+
+
+def test_a_few_refused_gets_among_many_answered_ones_are_retried() -> None:
+    budget = RetryBudget()
+    for tenths in range(50):
+        budget.answers += 10
+        budget.answered_gets += 10
+        budget.record_refused_call(tenths / 10, is_get=True)
+        assert not budget.is_exhausted(tenths / 10)
 
 
 @pytest.mark.parametrize(("callers", "capacity"), [(64, 30), (512, 200)])
