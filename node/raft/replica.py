@@ -72,6 +72,10 @@ UNSTEADY_DELAY_S = 1.0
 TRANSFER_TIMEOUT_S = 0.5
 """If the target of a transfer is not the leader by then, the leader accepts commands again, or steps down."""
 
+BUSY_FACTOR = 3
+"""A change of leader that is under way gets so many times its timeouts if nodes are slow. Their responses wait for the
+CPU as they do for syncs, and starting over would only leave the group without a leader for longer."""
+
 HANDOVER_TIMEOUT_S = 5.0
 """How long a leader that a joint configuration removes waits for a transfer. Then it leaves, and the others elect."""
 
@@ -378,7 +382,7 @@ class Replica(Generic[Pending]):
         if self.role is ReplicaRole.CANDIDATE and writes.term == self.term:
             # The candidate's own vote is durable now (figure 2). The requests for the others are sent at the same time.
             self._votes[self.node_id] = True
-            self._campaign_at = now + self._election_timeout_s()
+            self._campaign_at = now + self._election_timeout_s(self._busy_factor(now))
             self._become_leader_if_won(now)
         if self.leader_state is not None and self._may_commit_by_own_copy(self.leader_state):
             self._advance_commit(self.leader_state, now)
@@ -784,8 +788,11 @@ class Replica(Generic[Pending]):
     def _has_quorum_without(self, nodes: Container[str]) -> bool:
         return self.configuration.has_quorum(lambda voter: voter not in nodes)
 
-    def _election_timeout_s(self) -> float:
-        return self._at_least_a_response(ELECTION_TIMEOUT_S) * self._rng.uniform(1, 2)
+    def _election_timeout_s(self, factor: int = 1) -> float:
+        return self._at_least_a_response(factor * ELECTION_TIMEOUT_S) * self._rng.uniform(1, 2)
+
+    def _busy_factor(self, now: float) -> int:
+        return BUSY_FACTOR if now < self.support.writers_delayed_until else 1
 
     def _at_least_a_response(self, timeout_s: float, needed: str = "") -> float:
         """A timeout, made long enough for the responses of the other voters, which wait for their syncs."""
@@ -874,7 +881,7 @@ class Replica(Generic[Pending]):
         if granted:
             self._hard_state_changed |= self.voted_for != source
             self.voted_for = source
-            self._campaign_at = now + self._election_timeout_s()
+            self._campaign_at = now + self._election_timeout_s(self._busy_factor(now))
         response = self._reply(source, message, VOTE_RESPONSE, rejected=not granted)
         if granted:  # a candidate that was away may have all entries of an idle group, but not its time
             response.clock_reading = encode_readings([self.clock_reading(now)])
@@ -1082,8 +1089,19 @@ class Replica(Generic[Pending]):
 
     def _has_lost_quorum(self, state: LeaderState[Pending], now: float) -> bool:
         """Whether a leader without the support of a majority should stop waiting for it."""
-        wait_s = self._at_least_a_response(SUPPORT_S) if self._has_quorum_without(self.support.broken_links) else 0.0
+        if not self._has_quorum_without(self.support.broken_links):
+            wait_s = 0.0
+        elif self._awaits_first_responses(now):
+            wait_s = self._at_least_a_response(BUSY_FACTOR * SUPPORT_S)
+        else:
+            wait_s = self._at_least_a_response(SUPPORT_S)
         return self.support.patience.has_expired(state.quorum_active_at + wait_s, now)
+
+    def _awaits_first_responses(self, now: float) -> bool:
+        """Whether this leader is new and hears from a majority. Their support counts only once they have responded."""
+        if self.has_applied_current_term:
+            return False
+        return self.configuration.has_quorum(lambda voter: voter == self.node_id or self.support.is_alive(voter, now))
 
     def _become_quiet(self, state: LeaderState[Pending], now: float) -> None:
         """Skips the next ticks if all members have the whole log, know what is committed, and support this leader.
@@ -1575,6 +1593,8 @@ class Replica(Generic[Pending]):
             return  # the next tick ends the transfer
         if self.match_index(transfer.target) == self.log.last_index and not transfer.has_sent_timeout_now:
             transfer.has_sent_timeout_now = True
+            election_s = self._busy_factor(now) * TRANSFER_TIMEOUT_S * self.support.timeout_factor
+            transfer.deadline = max(transfer.deadline, now + election_s)
             state.lease_disabled = True  # for the rest of the term, because the target may be elected at any time
             state.lease_cached_until = -inf
             self._send(transfer.target, TIMEOUT_NOW, index=self.log.last_index)

@@ -131,7 +131,7 @@ class Support:
         self.peers_with_write_queue: set[str] = set()
         self.link_offers = LinkOffers()
         self.writers_delayed_until = -inf
-        """Until when members that catch up from this node's logs are paced (catch_up.py)."""
+        """Until when this node counts as busy: it paces members that catch up (catch_up.py), and extends elections."""
         self.may_clock_stop = False
         """Whether this node runs with `reads = quorum`."""
         self._stoppable_clocks: set[str] = set()

@@ -1,7 +1,9 @@
 """Two replicas that lose their leader at the same moment elect one of them without a split vote."""
 
 import random
+from math import inf
 
+import pytest
 from support.raft_replica import Harness, initial_configuration
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
@@ -9,7 +11,7 @@ from ringhold.node.raft.log import Log
 from ringhold.node.raft.messages import Outbound
 from ringhold.node.raft.replica import ELECTION_TIMEOUT_S, Replica
 from ringhold.node.raft.states import RecoveredReplica, ReplicaRole
-from ringhold.node.raft.support import Support
+from ringhold.node.raft.support import SUPPORT_S, Support
 
 VOTERS = ("dead", "first", "second")
 TICK_S = 0.05
@@ -93,3 +95,38 @@ def test_the_election_timeout_begins_when_the_requests_are_sent() -> None:
         role_before = candidate.replica.role
         candidate.pass_time(1.2 * ELECTION_TIMEOUT_S)
         assert (role_before, candidate.replica.role) == (ReplicaRole.CANDIDATE, ReplicaRole.PRE_CANDIDATE)
+
+
+def elect_until(role: ReplicaRole, pair: dict[str, Harness]) -> None:
+    pair["first"].campaign()
+    for _ in range(2 if role is ReplicaRole.CANDIDATE else 4):
+        exchange(pair)
+    assert pair["first"].replica.role is role
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_busy_nodes_wait_for_a_late_vote(is_busy: bool) -> None:
+    """On nodes that lack CPU every vote is late, so another election would fail in the same way."""
+    pair = {node: make_candidate(node, 0) for node in VOTERS[1:]}
+    for each in pair.values():
+        each.replica.support.writers_delayed_until = inf if is_busy else -inf
+    elect_until(ReplicaRole.CANDIDATE, pair)
+    exchange(pair)
+    for each in pair.values():
+        each.pass_time(2.5 * ELECTION_TIMEOUT_S)
+    assert (pair["second"].replica.role is ReplicaRole.FOLLOWER) is is_busy
+    exchange(pair)
+    assert pair["first"].replica.is_leader is is_busy
+
+
+@pytest.mark.parametrize(("is_alive", "waited", "leads"), [(True, 2.5, True), (True, 3.5, False), (False, 1.5, False)])
+def test_a_new_leader_waits_for_slow_voters_but_not_for_silent_ones(is_alive: bool, waited: float, leads: bool) -> None:
+    pair = {node: make_candidate(node, 0) for node in VOTERS[1:]}
+    leader, voter = pair.values()
+    elect_until(ReplicaRole.LEADER, pair)
+    while leader.now < EXPIRED_S + waited * SUPPORT_S:
+        if is_alive:
+            heartbeat = voter.replica.support.make_heartbeat("first", leader.now)
+            leader.replica.support.receive_heartbeat("second", heartbeat, leader.now)
+        leader.pass_time(TICK_S)
+    assert leader.replica.is_leader is leads
