@@ -83,7 +83,7 @@ class Watchdog:
             return False
         node = self._node(send.address)
         if now >= node.next_leader_check_at and (host := self._host()) is not None:
-            node.next_leader_check_at = now + 2 * TOPOLOGY_TIMEOUT_S
+            node.next_leader_check_at = now + 3 * TOPOLOGY_TIMEOUT_S
             host.start_probe(partial(self._check_leaders, host, send, node))
         return node.cut_off_at >= began_at
 
@@ -141,8 +141,11 @@ class Watchdog:
         witness = self._routing.choose_endpoint(None, {send.address, *same_side}, self._now())
         other = None if witness == send.address else topology_of(host, witness, send.metadata)
         if other is not None and lacks_leader(own, other):
-            LOGGER.debug("%s lacks a leader that %s reaches", send.address, witness)
-            node.cut_off_at = self._now()
+            # The election may have ended between the two answers.
+            own = topology_of(host, send.address, send.metadata)
+            if own is not None and lacks_leader(own, other):
+                LOGGER.debug("%s lacks a leader that %s reaches", send.address, witness)
+                node.cut_off_at = self._now()
         node.next_leader_check_at = self._now() + LEADER_RECHECK_S
 
 
