@@ -38,7 +38,7 @@ class RetryBudget:
         self._interval_ends_at = -inf
         self._answers_before_interval = 0
         self._gets_before_interval = 0
-        self._has_refused_get = False
+        self._refused_gets = 0
         self._refused_calls = 0
         self._excess_intervals = 0
 
@@ -46,7 +46,7 @@ class RetryBudget:
         """A call was refused for the first time."""
         self._end_interval(now)
         self._refused_calls += 1
-        self._has_refused_get |= is_get
+        self._refused_gets += is_get
 
     def is_exhausted(self, now: float) -> bool:
         """Whether calls that were refused should fail."""
@@ -72,10 +72,9 @@ class RetryBudget:
         if now < self._interval_ends_at:
             return
         ratio = EXCESS_RATIO if self._excess_intervals < EXCESS_INTERVALS_MAX else LASTING_EXCESS_RATIO
-        answers = self.answers - self._answers_before_interval
-        if not self._has_refused_get:
-            answers -= self.answered_gets - self._gets_before_interval
-        has_excess = self._refused_calls > ratio * answers
+        excess = self._refused_calls - ratio * (self.answers - self._answers_before_interval)
+        excess_of_gets = self._refused_gets - ratio * (self.answered_gets - self._gets_before_interval)
+        has_excess = excess > 0 or excess - excess_of_gets > 0
         has_gap = now >= self._interval_ends_at + INTERVAL_S
         self._excess_intervals = self._excess_intervals + 1 if has_excess and not has_gap else 0
         if self._excess_intervals < EXCESS_INTERVALS_MAX:
@@ -83,4 +82,4 @@ class RetryBudget:
         self._interval_ends_at = now + INTERVAL_S
         self._answers_before_interval, self._refused_calls = self.answers, 0
         self._gets_before_interval = self.answered_gets
-        self._has_refused_get = False
+        self._refused_gets = 0
