@@ -1082,8 +1082,8 @@ class Replica(Generic[Pending]):
         self._advance_membership(state, now)
 
     def _is_overdue(self, transfer: LeadershipTransfer, now: float) -> bool:
-        """A target that can't be reached loses the time that it has got for slow syncs."""
-        if transfer.target in self.support.broken_links:
+        """A target that can't be reached, or stores nothing, loses the time that it has got for being slow."""
+        if transfer.target in self.support.broken_links or transfer.target in self.support.stalled_disks:
             transfer.deadline = min(transfer.deadline, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
         return now >= transfer.deadline
 
@@ -1091,17 +1091,19 @@ class Replica(Generic[Pending]):
         """Whether a leader without the support of a majority should stop waiting for it."""
         if not self._has_quorum_without(self.support.broken_links):
             wait_s = 0.0
-        elif self._awaits_first_responses(now):
+        elif self._awaits_first_responses(state, now):
             wait_s = self._at_least_a_response(BUSY_FACTOR * SUPPORT_S)
         else:
             wait_s = self._at_least_a_response(SUPPORT_S)
         return self.support.patience.has_expired(state.quorum_active_at + wait_s, now)
 
-    def _awaits_first_responses(self, now: float) -> bool:
+    def _awaits_first_responses(self, state: LeaderState[Pending], now: float) -> bool:
         """Whether this leader is new and hears from a majority. Their support counts only once they have responded."""
-        if self.has_applied_current_term:
+        if self.commit_index >= state.term_start_index:
             return False
-        return self.configuration.has_quorum(lambda voter: voter == self.node_id or self.support.is_alive(voter, now))
+        support = self.support
+        silent = {voter for voter in state.progress if not support.is_connected(voter, now)}
+        return self._has_quorum_without(silent | support.stalled_disks)
 
     def _become_quiet(self, state: LeaderState[Pending], now: float) -> None:
         """Skips the next ticks if all members have the whole log, know what is committed, and support this leader.

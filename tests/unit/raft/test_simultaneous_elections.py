@@ -119,13 +119,17 @@ def test_busy_nodes_wait_for_a_late_vote(is_busy: bool) -> None:
     assert pair["first"].replica.is_leader is is_busy
 
 
-@pytest.mark.parametrize(("is_alive", "waited", "leads"), [(True, 2.5, True), (True, 3.5, False), (False, 1.5, False)])
-def test_a_new_leader_waits_for_slow_voters_but_not_for_silent_ones(is_alive: bool, waited: float, leads: bool) -> None:
+@pytest.mark.parametrize(
+    ("state", "waited", "leads"),
+    [("slow", 2.5, True), ("slow", 3.5, False), ("silent", 1.5, False), ("stalled", 1.5, False)],
+)
+def test_a_new_leader_waits_longer_only_for_slow_voters(state: str, waited: float, leads: bool) -> None:
     pair = {node: make_candidate(node, 0) for node in VOTERS[1:]}
     leader, voter = pair.values()
     elect_until(ReplicaRole.LEADER, pair)
+    voter.replica.support.is_disk_stalled = state == "stalled"
     while leader.now < EXPIRED_S + waited * SUPPORT_S:
-        if is_alive:
+        if state != "silent":
             heartbeat = voter.replica.support.make_heartbeat("first", leader.now)
             leader.replica.support.receive_heartbeat("second", heartbeat, leader.now)
         leader.pass_time(TICK_S)
