@@ -19,6 +19,8 @@ EXCESS_INTERVALS_MAX = 4
 the first time as were answered. A caller that waits for its call before it makes the next has no such excess."""
 LASTING_EXCESS_RATIO = 0.5
 """The lower ratio that keeps it exhausted, because refused calls are no longer answered later."""
+EXCESS_WITHOUT_GETS_MIN = 20
+"""An excess that shows only without the Gets must be this large. An application that mostly reads keeps retrying."""
 
 
 class RetryBudget:
@@ -74,7 +76,7 @@ class RetryBudget:
         ratio = EXCESS_RATIO if self._excess_intervals < EXCESS_INTERVALS_MAX else LASTING_EXCESS_RATIO
         excess = self._refused_calls - ratio * (self.answers - self._answers_before_interval)
         excess_of_gets = self._refused_gets - ratio * (self.answered_gets - self._gets_before_interval)
-        has_excess = excess > 0 or excess - excess_of_gets > 0
+        has_excess = excess > 0 or excess - excess_of_gets > EXCESS_WITHOUT_GETS_MIN
         has_gap = now >= self._interval_ends_at + INTERVAL_S
         self._excess_intervals = self._excess_intervals + 1 if has_excess and not has_gap else 0
         if self._excess_intervals < EXCESS_INTERVALS_MAX:

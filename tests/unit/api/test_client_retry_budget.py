@@ -41,12 +41,13 @@ async def test_answered_gets_do_not_hide_an_overload() -> None:
     assert {each.seconds for each in sets if each.started_at > 6 and each.reason != "OK"} == {0}
 
 
-def test_a_few_refused_gets_among_many_answered_ones_are_retried() -> None:
+@pytest.mark.parametrize("is_get", [False, True])
+def test_a_few_refused_calls_among_many_answered_gets_are_retried(is_get: bool) -> None:
     budget = RetryBudget()
     for tenths in range(50):
         budget.answers += 10
         budget.answered_gets += 10
-        budget.record_refused_call(tenths / 10, is_get=True)
+        budget.record_refused_call(tenths / 10, is_get=is_get)
         assert not budget.is_exhausted(tenths / 10)
 
 
