@@ -6,7 +6,7 @@ another id. A destroyed replica leaves a tombstone, so that its id is never used
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import TypeAlias
 
@@ -183,13 +183,13 @@ class ReplicaSet:
 
     # Damaged rows and snapshots
 
-    def mark_damaged(self, group: int, reason: str) -> None:
+    def mark_damaged(self, group: int, reason: str, unsafe_sources: Sequence[str] = ()) -> None:
         """Stop using the rows of a replica. It keeps its log and vote, and waits for a snapshot."""
         if self.records[group].status == HEALTHY:
-            self._mark_unusable(group, reason, installing=False)
+            self._mark_unusable(group, reason, installing=False, unsafe_sources=unsafe_sources)
             self._report("replica_damaged", group=group, reason=reason)
 
-    def rebuild_from_peers(self, group: int, reason: str) -> bool:
+    def rebuild_from_peers(self, group: int, reason: str, unsafe_sources: Sequence[str] = ()) -> bool:
         """Stop using the rows of a group, because one is damaged, and wait for a snapshot from another replica.
 
         Returns False and changes nothing if this is the sole voter: there is no other copy, and most rows are good.
@@ -198,7 +198,7 @@ class ReplicaSet:
         if replica is not None and replica.is_sole_voter:
             return False
         if replica is not None:
-            self.mark_damaged(group, reason)
+            self.mark_damaged(group, reason, unsafe_sources)
         return True
 
     def stop_serving(self, group: int, reason: str) -> None:
@@ -260,12 +260,14 @@ class ReplicaSet:
         if self.records[group].status != INSTALLING:
             self._mark_unusable(group, "a snapshot is being installed", installing=True)
 
-    def _mark_unusable(self, group: int, reason: str, *, installing: bool) -> None:
+    def _mark_unusable(self, group: int, reason: str, *, installing: bool, unsafe_sources: Sequence[str] = ()) -> None:
         replica = self.replicas[group]
         self._applier.state_machines.pop(group, None)
         before = position_of(replica) if replica.is_healthy else self.records[group].last_valid_state
         ready = replica.invalidate_rows()
-        self._write_record(group, unusable_replica_record(self.records[group], before, reason, installing=installing))
+        record = unusable_replica_record(self.records[group], before, reason, installing=installing)
+        record.unsafe_sources.extend(unsafe_sources)
+        self._write_record(group, record)
         self._write_loop.carry_out(replica, ready)
 
     def _write_record(self, group: int, record: ReplicaRecord) -> None:

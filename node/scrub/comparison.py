@@ -34,6 +34,8 @@ DIFFERENCES_MAX = 64
 
 RECHECK_S = 5.0
 
+REBUILD_REASON = "an operator rebuilds it, because it differs from others"
+
 
 class Round(NamedTuple):
     """The result of comparing one range. A range that is too large for one request counts as differing."""
@@ -178,7 +180,7 @@ class ReplicaComparison:
         return tuple(sorted(agreeing | compared.differing)), False
 
     async def rebuild(self, difference: Difference) -> str:
-        """Rebuild the local replica from its leader if it is a suspect, and if that is safe. Returns what was done."""
+        """Rebuild the local replica if it is a suspect, and if a peer is safe to copy. Returns what was done."""
         group = difference.group
         # Of two nodes that do this at once, at least one gets no answer. So the last copy is never given up.
         self.digests.withheld.add(group)
@@ -188,20 +190,15 @@ class ReplicaComparison:
             return f"kept: {reason}"
         finally:
             self.digests.withheld.remove(group)
-        nodes, is_minority = self._suspects(group, compared)  # `difference` may lack the vote of an unavailable peer
+        nodes, _ = self._suspects(group, compared)  # `difference` may lack the vote of an unavailable peer
         if self._node_id not in nodes:
             return "kept: this node is in the majority"
-        leader = self._replica_set.leader(group)
-        sources = compared.answered  # any peer may become the leader
-        if leader is not None and leader != self._node_id:
-            if is_minority and leader in nodes:
-                return f"kept: first rebuild the leader, {self._store.node_name(leader)}"
-            sources = frozenset([leader])
-        # A copy of another minority's records would outvote the last good ones.
-        other_minorities = (compared.known_minorities | self._known_minorities(group)).difference(nodes)
-        if unsafe := sources & other_minorities:
-            return f"kept: it could be copied from {self._store.node_name(min(unsafe))}, which differs in other keys"
-        if not self._replica_set.rebuild_from_peers(group, "an operator rebuilds it, because it differs from others"):
+        safe = compared.differing - compared.known_minorities - self._known_minorities(group)
+        if not safe:
+            return "kept: every other replica has wrong records too"
+        # Any peer may lead by the time that a snapshot begins, so the installer chooses the source.
+        unsafe = sorted(compared.answered - safe)
+        if not self._replica_set.rebuild_from_peers(group, REBUILD_REASON, unsafe):
             return "kept: there is no other copy"
         return "rebuilding from another replica"
 

@@ -6,7 +6,7 @@ replica starts without usable rows and is offered another snapshot. See docs/int
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
@@ -18,7 +18,7 @@ from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from ..runtime.clock import Clock
 from ..storage.checksums import Damaged
-from ..storage.engine import Engine, WriteBatch
+from ..storage.engine import WriteBatch
 from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import INSTALLING
 from ..storage.tables import TableFailed
@@ -86,21 +86,22 @@ class SnapshotInstaller:
     def __init__(
         self,
         *,
-        engine: Engine,
         replica_set: ReplicaSet,
         fetch: FetchSnapshot,
         clock: Clock,
         throttle: SnapshotThrottle,
         log: TransferLog,
         disk_reserve: Reserve,
+        targets_of: Callable[[int], Sequence[str]],
     ) -> None:
-        self._engine = engine
+        self._engine = replica_set.engine
         self._replica_set = replica_set
         self._fetch = fetch
         self._clock = clock
         self._throttle = throttle
         self._log = log
         self._disk_reserve = disk_reserve
+        self._targets_of = targets_of
         self._needs: dict[int, SnapshotNeed] = {}
         self._queue: dict[int, None] = {}
         self._reservations: dict[int, Reservation] = {}
@@ -185,11 +186,28 @@ class SnapshotInstaller:
         if self._clock.now() - self._needs[group].offered_at >= NEED_KEEP_S:
             return  # the replica may have caught up, and under writes any snapshot would still seem newer
         if (replica_id := self._replica_set.replica_id(group)) is not None:
-            self.counts.running[group] = Installation(group, self._needs[group].source, replica_id, is_repair_only)
+            need = self._needs[group]
+            need.unsafe_sources = tuple(self._replica_set.records[group].unsafe_sources) or need.unsafe_sources
+            self.counts.running[group] = Installation(group, self._choose_source(group), replica_id, is_repair_only)
             try:
                 await self._install(self.counts.running[group])
             finally:
                 del self.counts.running[group]
+
+    def _choose_source(self, group: int) -> str:
+        """Return the leader that made the offer, or another voter if the leader's records are wrong.
+
+        A copy of wrong records would outvote the good ones. So a good voter that is down is waited for, until the
+        cluster gives up its replica.
+        """
+        need = self._needs[group]
+        if need.source not in need.unsafe_sources:
+            return need.source
+        replica = self._replica_set.replicas[group]
+        safe = sorted(set(replica.configuration.voting_nodes) - {replica.node_id, *need.unsafe_sources})
+        alive = [node for node in safe if replica.support.is_alive(node, self._clock.now())]
+        assigned = [node for node in safe if node in self._targets_of(group)]
+        return min(alive or assigned, key=lambda node: node not in assigned, default=need.source)
 
     async def _install(self, installation: Installation) -> None:
         group, need, started_at = installation.group, self._needs[installation.group], self._clock.now()

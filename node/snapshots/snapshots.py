@@ -1,6 +1,7 @@
 """Builds the parts that copy groups: to replicas that need more than the log has, and from other nodes."""
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 
 from ..context import NodeContext
@@ -16,7 +17,7 @@ class Snapshots:
     """The source and the installer. Both follow the node's pacer."""
 
     def __init__(self, *, context: NodeContext, replication: Replication, fetch: FetchSnapshot) -> None:
-        engine, clock, rate = context.engine, context.clock, context.settings.snapshot_bytes_per_s_max
+        clock, rate = context.clock, context.settings.snapshot_bytes_per_s_max
         self._supervisor = context.supervisor
         self._topology_store = context.topology_store
         self._installer_tasks: list[asyncio.Task[None]] = []
@@ -31,7 +32,6 @@ class Snapshots:
             warn=context.warn,
         )
         self.installer = SnapshotInstaller(
-            engine=engine,
             replica_set=replication.replica_set,
             fetch=fetch,
             clock=clock,
@@ -40,7 +40,11 @@ class Snapshots:
                 log=context.log, warn=context.warn, target=context.settings.node.name, name_of=self._name_of
             ),
             disk_reserve=replication.admission.reserve,
+            targets_of=self._targets_of,
         )
+
+    def _targets_of(self, group: int) -> Sequence[str]:
+        return self._topology_store.topology.targets_of(group)
 
     def _name_of(self, node_id: str) -> str:
         node = self._topology_store.topology.node(node_id)

@@ -68,4 +68,10 @@ def unusable_replica_record(
 ) -> ReplicaRecord:
     """The record of a replica whose rows can't be used any longer. `before` is the state that they had."""
     status = INSTALLING if installing else DAMAGED
-    return ReplicaRecord(status=status, replica_id=record.replica_id, reason=reason, last_valid_state=before)
+    return ReplicaRecord(
+        status=status,
+        replica_id=record.replica_id,
+        reason=reason,
+        last_valid_state=before,
+        unsafe_sources=record.unsafe_sources,
+    )

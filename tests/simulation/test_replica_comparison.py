@@ -15,6 +15,7 @@ from simulation.world.network import Channel
 from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, SetRequest
 from ringhold.node.scrub import comparison, digests, group_checks
 from ringhold.node.scrub.differences import Difference
@@ -179,17 +180,65 @@ async def test_a_rebuild_counts_the_voter_that_the_scrub_had_missed():
         assert await good.node.scrubber.comparison.rebuild(tie) == "kept: this node is in the majority"
 
 
-@pytest.mark.parametrize("rank", [0, 1], ids=["leader", "follower"])
+async def make_minorities(machines, *wrong):
+    for machine, key in zip(wrong, KEYS[::4], strict=False):
+        alter(machine, key)
+    assert {text.split()[0] for text in await findings(*machines)} == {each.name for each in wrong}
+
+
+async def wrong_keys_once_rebuilt(machine):
+    await eventually(lambda: machine.is_ready and machine.node.replication.replica_set.is_healthy(GROUP))
+    return [key for key in KEYS if not row_of(machine, key).endswith(b"v")]
+
+
 @virtual_time
-async def test_a_rebuild_does_not_copy_another_minority(rank):
+async def test_a_rebuild_does_not_copy_a_leader_in_another_minority():
     """Its wrong record would then outvote the last good copy."""
     async with filled() as (_, machines):
-        wrong = {machines[2]: KEYS[4], machines[rank]: KEYS[6]}
-        for machine, key in wrong.items():
-            alter(machine, key)
-        assert {text.split()[0] for text in await findings(*machines)} == {each.name for each in wrong}
-        assert (REBUILDING in await rebuild(machines[2])) == (rank > 0)
-        assert REBUILDING not in await rebuild(machines[0])
+        leader, good, rebuilt = machines
+        await make_minorities(machines, rebuilt, leader)
+        installer = rebuilt.node.snapshots.installer
+        async with writing(good.node, pause_s=0.1):
+            assert await rebuild(rebuilt) == [REBUILDING]
+            assert await wrong_keys_once_rebuilt(rebuilt) == []
+        rebuilt.node.replication.replica_set.mark_damaged(GROUP, "one snapshot was not enough")
+        assert await wrong_keys_once_rebuilt(rebuilt) == []
+        assert installer.counts.completed == 2
+
+
+@pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
+@virtual_time
+async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(returns):
+    """It also does after a restart, but not for a removed node."""
+    async with filled() as (_, machines):
+        good, wrong, rebuilt = machines
+        await make_minorities(machines, rebuilt, wrong)
+        compared = rebuilt.node.scrubber.comparison
+        own = Difference(GROUP, KEYS[0], KEYS[0], (rebuilt.node_id,), is_minority=True)
+        assert await compared.rebuild(own) == REBUILDING
+        good.crash(0.0, silently=False)
+        await rebuilt.engine.sync()
+        rebuilt.crash(0.0, silently=False)
+        rebuilt.boot()
+        await eventually(lambda: wrong.node.groups.is_leader(GROUP))
+        await pass_time(2)
+        if returns:
+            good.boot()
+        else:
+            await pass_time(10)  # until gossip reports the node as dead
+            removal = ChangeRequest(operations=[ClusterOperation(remove=good.name)])
+            await wrong.node.rebalancing.admin_commands.execute(removal, soon(wrong.node))
+        assert await wrong_keys_once_rebuilt(rebuilt) == ([] if returns else [KEYS[4]])
+        await put(wrong.node, KEYS[0])
+
+
+@virtual_time
+async def test_a_rebuild_needs_a_good_replica():
+    async with filled() as (_, machines):
+        await make_minorities(machines, *machines)
+        actions = await rebuild(machines[0])
+        assert "kept: every other replica has wrong records too" in actions
+        assert REBUILDING not in actions
 
 
 @virtual_time
@@ -200,8 +249,8 @@ async def test_a_rebuild_looks_beyond_a_neighbor_with_the_same_wrong_record(monk
         (neighbor,) = [each for each in others if each.node.groups.node_id == neighbor_id]
         alter(leader, KEYS[5])
         alter(neighbor, KEYS[5])
-        assert await rebuild(neighbor) == [f"kept: first rebuild the leader, {leader.name}"]
-        assert await rebuild(leader) == [REBUILDING]
+        assert await rebuild(neighbor) == [REBUILDING]
+        assert await wrong_keys_once_rebuilt(neighbor) == []
 
 
 @virtual_time

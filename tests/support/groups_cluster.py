@@ -198,13 +198,13 @@ class GroupsCluster:
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
         )
         installer = SnapshotInstaller(
-            engine=engine,
             replica_set=replication.replica_set,
             fetch=wire.fetch_snapshot,
             clock=self.clock,
             throttle=SnapshotThrottle(clock=self.clock, bytes_per_s_max=0, pace=pace),
             log=TransferLog(log=log, warn=log, target=node_id, name_of=str),
             disk_reserve=Reserve(0),
+            targets_of=lambda _: list(self.nodes),
         )
         wire.serve_snapshots(source)
         self.nodes[node_id] = GroupsNode(node_id, engine, gate, replication, source, installer)

@@ -719,15 +719,17 @@ class HardState(_message.Message):
     def __init__(self, term: _Optional[int] = ..., voted_for: _Optional[str] = ...) -> None: ...
 
 class ReplicaRecord(_message.Message):
-    __slots__ = ("status", "replica_id", "reason", "last_valid_state", "loss_generation")
+    __slots__ = ("status", "replica_id", "reason", "last_valid_state", "loss_generation", "unsafe_sources")
     STATUS_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     LAST_VALID_STATE_FIELD_NUMBER: _ClassVar[int]
     LOSS_GENERATION_FIELD_NUMBER: _ClassVar[int]
+    UNSAFE_SOURCES_FIELD_NUMBER: _ClassVar[int]
     status: ReplicaStatus
     replica_id: int
     reason: str
     last_valid_state: GroupState
     loss_generation: int
-    def __init__(self, status: _Optional[_Union[ReplicaStatus, str]] = ..., replica_id: _Optional[int] = ..., reason: _Optional[str] = ..., last_valid_state: _Optional[_Union[GroupState, _Mapping]] = ..., loss_generation: _Optional[int] = ...) -> None: ...
+    unsafe_sources: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, status: _Optional[_Union[ReplicaStatus, str]] = ..., replica_id: _Optional[int] = ..., reason: _Optional[str] = ..., last_valid_state: _Optional[_Union[GroupState, _Mapping]] = ..., loss_generation: _Optional[int] = ..., unsafe_sources: _Optional[_Iterable[str]] = ...) -> None: ...
