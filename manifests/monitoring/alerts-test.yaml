@@ -296,6 +296,19 @@ tests:
               summary: Partition 3 differs on b in key k.
               runbook: docs/operate/troubleshoot.md#replicas-differ
 
+  - name: comparisons keep failing on one node, and failed briefly on another
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_replica_comparison_failing_seconds{job="db", instance="a"}', values: 86400 90000 0}
+      - {series: 'ringhold_replica_comparison_failing_seconds{job="db", instance="b"}', values: 45x2}
+    promql_expr_test:
+      - {eval_time: 30s, expr: *firing}
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdReplicasNotCompared", instance="a"}', value: 1}
+      - {eval_time: 2m, expr: *firing}
+
   - name: a node needs attention
     interval: 1m
     input_series:

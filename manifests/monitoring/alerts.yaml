@@ -208,6 +208,13 @@ groups:
           summary: "Partition {{ $labels.partition }} differs on {{ $labels.replica }} in {{ $labels.keys }}."
           runbook: docs/operate/troubleshoot.md#replicas-differ
 
+      - alert: RingholdReplicasNotCompared
+        expr: ringhold_replica_comparison_failing_seconds > 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has failed to compare a replica for {{ $value | humanizeDuration }}."
+          runbook: docs/operate/troubleshoot.md#verify-data-integrity-with-a-scrub
+
       - alert: RingholdDataDamaged
         expr: increase(ringhold_scrub_damage_total[1d]) > 0
         labels: {severity: warning}

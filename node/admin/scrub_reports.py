@@ -47,6 +47,7 @@ class ScrubReports:
             groups_uncounted=scrub_pass.groups_uncounted,
             groups_uncompared=scrub_pass.groups_uncompared,
             replicas_uncompared=scrub_pass.replicas_uncompared,
+            comparison_failing_s=self._scrubber.comparison_failing_s,
         )
 
 

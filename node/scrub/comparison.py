@@ -64,6 +64,11 @@ class ReplicaComparison:
         self.differences: list[Difference] = []
         self._has_differences = asyncio.Event()
 
+    @property
+    def is_enabled(self) -> bool:
+        topology = self._store.current
+        return topology is not None and topology.feature_level >= REPLICA_COMPARISON_LEVEL
+
     def peers(self, group: int) -> list[str]:
         """The partition's other voters, beginning with the next one, so that the scrubs of all voters form a ring."""
         replica = self._replica_set.replicas.get(group)
@@ -83,8 +88,7 @@ class ReplicaComparison:
 
     async def ask(self, peer: str, own: RangeDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
         """Whether a peer has the same records as a sealed digest, and its reply."""
-        topology = self._store.current
-        if topology is None or topology.feature_level < REPLICA_COMPARISON_LEVEL:
+        if not self.is_enabled:
             raise NotCompared("the feature level is too low")
         index = await self.digests.wait_for(own, 0)
         start, end = own.bounds
@@ -248,6 +252,7 @@ class GroupComparison:
     def __init__(
         self, *, comparison: ReplicaComparison, digest: RangeDigest, is_requested: bool, asks_all: bool
     ) -> None:
+        self.group = digest.group
         self._comparison = comparison
         self._digest = digest
         self._is_requested = is_requested
@@ -260,6 +265,8 @@ class GroupComparison:
         self._differences = 0
         self.has_gaps = False
         """Whether a range could not be compared."""
+        self.failure: str | None = None
+        """Why the latest range could not be compared."""
 
     def add(self, start: bytes, rows: Sequence[Row], size: int) -> None:
         """Take the rows that the scrub has just read from `start` on. There are none at the end."""
@@ -276,6 +283,10 @@ class GroupComparison:
     def is_due(self) -> bool:
         return not self._is_done and (self._has_read_all or self._digest.fullness >= 1)
 
+    @property
+    def is_complete(self) -> bool:
+        return self._is_done and not self.has_gaps
+
     async def compare(self) -> Difference | None:
         """Compare the records that were added since the last call."""
         digest = self._digest
@@ -285,8 +296,10 @@ class GroupComparison:
         try:
             difference = await self._ask_peers()
             self._failures = 0
-        except NotCompared:
+            self.failure = None
+        except NotCompared as reason:
             difference = None
+            self.failure = str(reason)
             self._failures += 1
             self.has_gaps = True
         digest.restart(digest.bounds.end)
@@ -298,16 +311,18 @@ class GroupComparison:
     async def _ask_peers(self) -> Difference | None:
         """Usually, the other voters read the range only if the first available one disagrees."""
         digest = self._digest
+        failures = []
         for peer in list(self._peers):
             try:
                 is_equal, _ = await self._comparison.ask(peer, digest, is_requested=self._is_requested)
-            except NotCompared:
+            except NotCompared as reason:
                 if self._asks_all:
                     raise
+                failures.append(str(reason))
                 self._peers.rotate(-1)
                 continue
             if not is_equal:
                 return await self._comparison.find_difference(digest.group, digest.bounds, peer)
             if not self._asks_all or peer == self._peers[-1]:
                 return None
-        raise NotCompared("no other replica is available")
+        raise NotCompared("; ".join(failures))

@@ -58,6 +58,18 @@ class Damage(NamedTuple):
     """Whether another replica differs, and this node's is in the majority."""
 
 
+class FailedComparisons(NamedTuple):
+    """The wall-clock times of the first and the latest failure since a replica was last compared in full."""
+
+    first_at_ms: Milliseconds
+    last_at_ms: Milliseconds
+
+    @property
+    def span_s(self) -> float:
+        """This is not an age, because the next scrub after a brief outage can be days away."""
+        return max(0, self.last_at_ms - self.first_at_ms) / 1000
+
+
 @dataclass(slots=True)
 class ScrubPass:
     """The progress of one scrub and the damage that it has found. The names of the fields are stored."""
@@ -100,6 +112,7 @@ class ScrubRecord:
     background: ScrubPass = field(default_factory=ScrubPass)
     duplicates: tuple[bytes, ...] = ()
     differences: tuple[Difference, ...] = ()
+    uncompared: dict[int, FailedComparisons] = field(default_factory=dict)
 
     def age_s(self, wall_clock_ms: int) -> float:
         """Only the wall clock knows how long the node was down. If it was set back, the stored age still counts."""

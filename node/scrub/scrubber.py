@@ -34,7 +34,7 @@ from .differences import difference_text
 from .group_checks import check_group, portion_rows
 from .live_sweep import LiveSweep
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
-from .progress import SCRUB_KEY, Damage, ScrubPass, ScrubRecord, Stage
+from .progress import SCRUB_KEY, Damage, FailedComparisons, ScrubPass, ScrubRecord, Stage
 from .steps import LOOP_SHARE, Checking, DamagedPart, ScrubFinding, ScrubStep
 
 FIRST_PASS_DELAY_S = 60.0
@@ -162,6 +162,7 @@ class Scrubber:
         self._has_completed = stored.has_completed
         self._background = stored.background
         self._duplicates_to_recall = stored.duplicates
+        self._uncompared = stored.uncompared
         for difference in stored.differences:
             comparison.track(difference)
         self._saved_at = context.clock.now()
@@ -204,6 +205,7 @@ class Scrubber:
             background=replace(self._background, unreported_damage=[]),  # the log has it
             duplicates=tuple(self.claims.duplicates[:DUPLICATES_SAVED_MAX]),
             differences=tuple(self.comparison.differences),
+            uncompared=self.uncompared,
         )
         self._engine.write(WriteBatch({SCRUB_KEY: record.encode(), SWEEP_KEY: self._background_sweep.encode()}))
         self._saved_at = self._clock.now()
@@ -221,6 +223,16 @@ class Scrubber:
     def unscrubbed_s(self) -> float:
         """Seconds since the last complete scrub, or since the first start of the node."""
         return self._clock.now() - self._unscrubbed_since
+
+    @property
+    def uncompared(self) -> dict[int, FailedComparisons]:
+        """The groups whose latest comparison failed, unless they have since left the node or lost their peers."""
+        return {group: failures for group, failures in self._uncompared.items() if self.comparison.peers(group)}
+
+    @property
+    def comparison_failing_s(self) -> float:
+        """The longest time for which the comparison of one replica has kept failing."""
+        return max((failures.span_s for failures in self.uncompared.values()), default=0.0)
 
     @property
     def is_request_running(self) -> bool:
@@ -358,6 +370,7 @@ class Scrubber:
     async def _compare_range(self, scrub_pass: ScrubPass, compared: GroupComparison) -> None:
         """The node's `damage_found` does not count a difference, because it says nothing about the disk."""
         difference = await compared.compare()
+        self._track_failures(compared)
         if difference is None:
             return
         report = difference.report(self._store)
@@ -367,6 +380,16 @@ class Scrubber:
         action = await self.comparison.rebuild(difference) if scrub_pass.rebuilds else DIFFERENCE_KEPT
         is_elsewhere = self._node_id not in difference.nodes
         self._report(scrub_pass, Damage(difference.group, difference_text(report), action, is_elsewhere))
+
+    def _track_failures(self, compared: GroupComparison) -> None:
+        group = compared.group
+        if compared.is_complete:
+            self._uncompared.pop(group, None)
+        elif compared.failure is not None and self.comparison.is_enabled:
+            now_ms = self._wall_clock_ms()
+            earlier = self._uncompared.get(group)
+            self._uncompared[group] = FailedComparisons(earlier.first_at_ms if earlier else now_ms, now_ms)
+            self._log("replica_not_compared", partition=partition_of_group(group), reason=compared.failure)
 
     async def _end(self, scrub_pass: ScrubPass) -> None:
         scrub_pass.is_done = True

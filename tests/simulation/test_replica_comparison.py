@@ -12,6 +12,7 @@ from simulation.test_index_builds import soon
 from simulation.workloads.mixed_run import false_alarms
 from simulation.world.machines import PARTITIONS
 from simulation.world.network import Channel
+from support.scrapes import samples_of
 from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
@@ -296,6 +297,33 @@ async def test_nothing_is_sent_below_the_feature_level():
         machines[1].node.peer_service.handlers["digest"] = lambda request, _: requests.append(request)
         assert (await scrub(machines[0])).replicas_uncompared == PARTITIONS
         assert requests == []
+        assert await failure_metrics(machines[0]) == (0, 0)
+
+
+async def failure_metrics(machine):
+    samples = await samples_of(machine)
+    return samples["replicas_uncompared"], samples["replica_comparison_failing_seconds"]
+
+
+@virtual_time
+async def test_failed_comparisons_are_reported_until_one_succeeds():
+    """Their duration survives a restart, and grows only with further failures."""
+    async with filled(2) as (_, (machine, peer)):
+        withheld = peer.node.scrubber.comparison.digests.withheld
+        withheld.add(GROUP)
+        await scrub(machine)
+        await pass_time(2)
+        assert await failure_metrics(machine) == (1, pytest.approx(0, abs=0.5))
+        machine.crash(0.0, silently=False)
+        machine.boot()
+        await eventually(lambda: machine.is_ready)
+        await put(machine.node, KEYS[0])
+        await scrub(machine)
+        _, failing_s = await failure_metrics(machine)
+        assert failing_s >= 2
+        withheld.clear()
+        await scrub(machine)
+        assert await failure_metrics(machine) == (0, 0)
 
 
 def test_health_and_metrics_have_no_keys_if_there_are_users():

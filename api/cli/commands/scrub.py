@@ -1,6 +1,7 @@
 """`scrub`: reads all stored data of one or more nodes and reports what is damaged."""
 
-from typing import Annotated
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -9,7 +10,13 @@ from ..declarations import Commands, option
 from ..errors import ExitCode, UsageError, error_message, exit_code_of, print_error
 from ..options import ClientOptions
 
+if TYPE_CHECKING:
+    from ..scrubbing import ScrubReport
+
 app = Commands("Cluster")
+
+COMPARISON_FAILING_S_MAX = 86_400
+"""The threshold of the alert RingholdReplicasNotCompared. A replica that is briefly down must not fail a scrub."""
 
 
 @app.subcommand("scrub", "ringhold scrub --all", "ringhold scrub --node node-2 --rate 10000000")
@@ -25,7 +32,7 @@ def scrub_nodes(
     """Check stored data, repair damage and compare replicas.
 
     Damaged data is repaired in place or rebuilt from other replicas. Differences between replicas are only reported.
-    The exit code is 1 if either was found. Ctrl-C stops the scrub.
+    The exit code is 1 if either was found, and 4 if comparisons have failed for over a day. Ctrl-C stops the scrub.
     """
     from ..scrubbing import scrub_node, scrub_view
 
@@ -38,6 +45,12 @@ def scrub_nodes(
     answered = [report for report in reports if report.error is None]
     if answered:
         options.show(scrub_view(answered))
+    if codes := report_failures(reports, rebuild=rebuild):
+        raise typer.Exit(codes[0])
+
+
+def report_failures(reports: "Sequence[ScrubReport]", *, rebuild: bool) -> list[ExitCode]:
+    """Print the errors, and return their exit codes in order of precedence."""
     codes = []
     for report in reports:
         if isinstance(report.error, InDoubt):
@@ -49,10 +62,13 @@ def scrub_nodes(
         elif rebuild and report.replicas_uncompared:
             print_error(f"{report.node}: replicas that could not be compared with all others were not rebuilt")
             codes.append(ExitCode.UNAVAILABLE)
-    if any(report.damage for report in answered):
+    if any(report.damage for report in reports):
         codes.append(ExitCode.FAILURE)
-    if codes:
-        raise typer.Exit(codes[0])
+    for report in reports:
+        if report.comparison_failing_s > COMPARISON_FAILING_S_MAX:
+            print_error(f"{report.node}: comparisons have failed for over a day; see `replica_not_compared` in its log")
+            codes.append(ExitCode.UNAVAILABLE)
+    return codes
 
 
 def scrub_targets(options: ClientOptions, node: str | None, all_nodes: bool) -> list[tuple[str, str]]:

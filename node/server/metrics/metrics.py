@@ -345,6 +345,10 @@ class NodeCollector:
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
         age = "Time since the last complete scrub, or since the node's first start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
+        uncompared = "Replicas that their latest scrub could not fully compare with another; 0 below feature level 6."
+        yield gauge("ringhold_replicas_uncompared", uncompared, len(scrubber.uncompared))
+        failing = "Longest time for which the comparison of one replica has kept failing."
+        yield gauge("ringhold_replica_comparison_failing_seconds", failing, scrubber.comparison_failing_s)
         differences = described.scrub.differences
         suspects = {(str(each.partition), node, each.keys): 1 for each in differences for node in each.nodes}
         differs = "1 while the node `replica` has other records than the partition's other replicas."

@@ -5,14 +5,20 @@ import json
 from fuzz.choices import Choices
 
 from ringhold.node.scrub.differences import Difference
-from ringhold.node.scrub.progress import ScrubPass, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.scrub.progress import FailedComparisons, ScrubPass, ScrubPosition, ScrubRecord, Stage
 from ringhold.node.scrub.sweep import Sweep, listed_entries
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.storage.keyspace import Kind, kind_range
 
 POSITION = ScrubPosition(1, Stage.LOG, kind_range(Kind.LOG, 1))
 DIFFERENCE = Difference(1, b"a", b"b", ("id",), is_minority=True)
-RECORD = ScrubRecord(saved_at_ms=5, background=ScrubPass(POSITION), duplicates=(b"key",), differences=(DIFFERENCE,))
+RECORD = ScrubRecord(
+    saved_at_ms=5,
+    background=ScrubPass(POSITION),
+    duplicates=(b"key",),
+    differences=(DIFFERENCE,),
+    uncompared={1: FailedComparisons(1, 2)},
+)
 DOCUMENT = json.loads(verify_checksum(RECORD.encode()))
 
 

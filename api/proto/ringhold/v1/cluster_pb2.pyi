@@ -470,7 +470,7 @@ class ScrubRequest(_message.Message):
     def __init__(self, node: _Optional[str] = ..., bytes_per_s: _Optional[int] = ..., rebuild: bool = ...) -> None: ...
 
 class ScrubProgress(_message.Message):
-    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "replicas_uncompared", "groups", "groups_in_all", "uncounted")
+    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "replicas_uncompared", "comparison_failing_s", "groups", "groups_in_all", "uncounted")
     NODE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_DONE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -483,6 +483,7 @@ class ScrubProgress(_message.Message):
     GROUPS_UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
     GROUPS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
+    COMPARISON_FAILING_S_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_IN_ALL_FIELD_NUMBER: _ClassVar[int]
     UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
@@ -498,10 +499,11 @@ class ScrubProgress(_message.Message):
     groups_uncounted: int
     groups_uncompared: int
     replicas_uncompared: int
+    comparison_failing_s: float
     groups: int
     groups_in_all: int
     uncounted: int
-    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., comparison_failing_s: _Optional[float] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class Damage(_message.Message):
     __slots__ = ("partition", "is_node_record", "description", "action", "is_elsewhere", "is_of_node", "what", "done")
