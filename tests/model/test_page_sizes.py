@@ -4,7 +4,7 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import ClientConfig, InvalidRequest, Set
+from ringhold import ClientConfig, Incomplete, InvalidRequest, Set, Unavailable
 from ringhold.api.client._core import pages
 from ringhold.api.client._core.pages import DefaultPageSize, Pages, page_budget_s
 from ringhold.node.gateway.leader.local_query import LocalQueries
@@ -88,6 +88,38 @@ async def test_pages_of_slow_nodes_do_not_grow(sizes, monkeypatch, delay_s, time
         await fill(client)
         monkeypatch.setattr(LocalQueries, "query", slow_query)
         assert set(await sizes_of(client, sizes, timeout=timeout_s)) == {4}
+
+
+def stall_pages(monkeypatch, is_stalled):
+    query = LocalQueries.query
+
+    async def stalling_query(*arguments, **options):
+        if is_stalled():
+            await pass_time(3)
+        return await query(*arguments, **options)
+
+    monkeypatch.setattr(LocalQueries, "query", stalling_query)
+
+
+@virtual_time
+async def test_a_grown_page_that_times_out_is_retried_at_the_default_size(sizes, monkeypatch):
+    async with client_of() as client:
+        await fill(client)
+        stall_pages(monkeypatch, lambda: sizes[-1] > DEFAULT)
+        assert await sizes_of(client, sizes, limit=40, timeout=2) == [4, 20] + [4] * 9
+        assert [each.key async for each in client.scan(page_size=DEFAULT, allow_partial=True, timeout=2)] == KEYS
+        assert set(sizes[2:]) == {4}
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(40, [4, 20, 4]), (8, [4, 4])])
+@virtual_time
+async def test_a_timeout_at_the_default_size_is_raised(sizes, monkeypatch, limit, expected):
+    async with client_of() as client:
+        await fill(client)
+        stall_pages(monkeypatch, lambda: len(sizes) > 1)
+        with pytest.raises((Unavailable, Incomplete)):
+            await sizes_of(client, sizes, limit=limit, timeout=2)
+        assert sizes == expected
 
 
 def test_pages_do_not_grow_if_the_client_accepts_only_small_messages():

@@ -29,6 +29,7 @@ from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
 from ..results import Match, Record
 from . import wire
+from .calls import UNANSWERED
 from .config import ClientConfig
 from .earlier_patterns import remove_dialects
 
@@ -107,7 +108,9 @@ class Pages:
         self.is_unread_page = bool(limit)
         """Whether it has a limit, and has sent no request. Without a limit, an early token is a checkpoint."""
         self._page_size = self._page_size_min = int(page_size)
-        self._page_size_max = GROWN_PAGE_SIZE_MAX if type(page_size) is DefaultPageSize else self._page_size
+        # A partial page that is too slow loses partitions instead of failing, so it would not be retried.
+        may_grow = type(page_size) is DefaultPageSize and not flags.get("allow_partial")
+        self._page_size_max = GROWN_PAGE_SIZE_MAX if may_grow else self._page_size
         self._budget_s = budget_s
         self._last_matches: Sequence[tuple[bytes, bytes]] = ()
         """Those of the last response, until `resize` has measured them."""
@@ -224,13 +227,16 @@ class Pages:
         self._page_size = max(self._page_size_min, min(wanted, within_bytes, within_time, self._page_size_max))
 
     def shrink(self, error: RingholdError) -> bool:
-        """Returns to the initial size after a failure. Returns whether the page was refused only for having grown."""
-        has_grown = self._page_size > self._page_size_min
+        """Returns to the initial size after a failure. Returns whether the page may have failed for having grown."""
+        has_grown = self._query.limit > self._page_size_min
         self._page_size = self._page_size_min
-        if not has_grown or error.reason != Reason.PAGE_LIMIT_TOO_LARGE:
-            return False
-        self._page_size_max = number_in(error.details, "limit") or self._page_size_min
-        return True
+        if has_grown and error.reason == Reason.PAGE_LIMIT_TOO_LARGE:
+            self._page_size_max = number_in(error.details, "limit") or self._page_size_min
+            return True
+        if has_grown and error.reason in UNANSWERED:
+            self._page_size_max = self._page_size_min  # so an iterator waits for at most one extra timeout
+            return True
+        return False
 
     def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
         stored_pages = _stored_pages()
