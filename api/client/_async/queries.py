@@ -39,6 +39,10 @@ class AsyncQuery(AsyncResults[Item]):
     _anew: "Callable[..., AsyncQuery[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
+    _is_lookup = False
+    """A collection's lookup of one value has no such state, so `first` need not translate the filter again."""
+
+    _new_wrapper: Callable[[], Callable[..., Awaitable[Any]]] | None = None
     _diagnostics: AsyncDiagnostics
 
     def __init__(
@@ -58,7 +62,7 @@ class AsyncQuery(AsyncResults[Item]):
         self._selects_all = False
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
-        self._send = send
+        self._send = self._unwrapped_send = send
         self._actions = actions
         self._diagnostics = diagnostics
         self._count: Callable[[], Awaitable[int]] | None = None
@@ -67,8 +71,9 @@ class AsyncQuery(AsyncResults[Item]):
 
     async def first(self) -> Item | None:
         """Fetches and returns only the first result, or None. It respects the order, limit, offset and page token."""
-        results = self._restarted(copy_message(self._request)) if self._anew is None else self._anew()
-        return await results._only_first()
+        if self._anew is None or self._is_lookup:
+            return await self._restarted(copy_message(self._request))._only_first()
+        return await self._anew()._only_first()
 
     async def exists(self) -> bool:
         """Returns whether the query has a `first` result."""
@@ -241,11 +246,13 @@ class AsyncQuery(AsyncResults[Item]):
         results: AsyncQuery[Item] = AsyncQuery(
             pages=self._query_pages.restarted(request),
             page_token=self._page_token,
-            send=self._send,
+            send=self._unwrapped_send,
             actions=self._actions,
             diagnostics=self._diagnostics,
         )
         results._convert = self._convert
+        if self._new_wrapper is not None:
+            results._sent_through(self._new_wrapper)
         return results
 
     def _acting_on_matches(self, *, writes: bool) -> AbstractContextManager[None]:
@@ -275,9 +282,13 @@ class AsyncQuery(AsyncResults[Item]):
         self._convert = lambda match: convert(match.record)
         return self
 
-    def _sent_through(self, wrapper: Callable[..., Awaitable[Any]]) -> None:
-        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
-        self._send = partial(wrapper, self._send)
+    def _sent_through(self, new_wrapper: Callable[[], Callable[..., Awaitable[Any]]]) -> None:
+        """From now on calls a wrapper with the function that sends, and with its arguments. Collections use it.
+
+        A restarted query gets its own wrapper.
+        """
+        self._new_wrapper = new_wrapper
+        self._send = partial(new_wrapper(), self._unwrapped_send)
         self._fetch = partial(fetch_page, self._send, self._query_pages, self._diagnostics)
 
 
@@ -293,6 +304,7 @@ async def fetch_page(send: Send, pages: "QueryPages", diagnostics: AsyncDiagnost
 
     if (items := await fetch_and_resize(pages, fetch)) is None:
         return None
-    await diagnostics.relay(pages.new_warnings(), pages.request.order_by)
+    if warnings := pages.new_warnings():
+        await diagnostics.relay(warnings, pages.request.order_by)
     await diagnostics.after_page(pages.request, items)
     return items

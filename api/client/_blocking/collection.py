@@ -678,7 +678,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             return records._converted(lambda key: self._fitting_key(key, on_mismatch))
         if keys_only:
             return records._converted(lambda it: self._fitting_key(it.key, on_mismatch) if wanted.matches(it) else None)
-        return records._converted(lambda record: self._fitting(record, on_mismatch, wanted))
+        return records._converted(self._converter(on_mismatch, wanted))
 
     def count(self, **given: Unpack[ModelRangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
@@ -847,8 +847,10 @@ class Collection(Generic[Model, Key, KeyInShard]):
             lambda: query(**selection.earlier_criteria()),
         )
 
+        convert = self._converter(on_mismatch, wanted)
+
         def in_order(record: Record) -> "Record[Model, Key] | None":
-            if (found := self._fitting(record, on_mismatch, wanted)) is not None:
+            if (found := convert(record)) is not None:
                 selection.order.check_next(found.value, record.key)
             return found
 
@@ -857,8 +859,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
                 may_ascend = selection.order.is_mixed or not selection.order.is_descending
                 warn_of_order(times, page, has_later=may_ascend and bool(results.next_page_token))
 
-        pages = PlannedPages(indexes=self._indexes, selection=selection, timeout=options.get("timeout"))
-        results._sent_through(pages.fetch)
+        timeout = options.get("timeout")
+        results._sent_through(lambda: PlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).fetch)
         if selection.order.times:
             results._after_each_page(check_order)
         results._set_selects_all(filter in (None, {}, "{}"))
@@ -871,7 +873,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
             collection=self, filter=snapshot_of(filter), selection=selection, options=options, arguments=arguments
         )
         results._anew = actions.anew
-        return results._of_records(in_order)
+        results._is_lookup = wanted.is_lookup
+        return results._of_records(in_order if selection.order.paths else convert)
 
     def _delete_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
         """See `delete_range` for records that do not fit."""
@@ -1199,6 +1202,12 @@ class Collection(Generic[Model, Key, KeyInShard]):
                 raise
             on_mismatch(error)
             return None
+
+    def _converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Record[Model, Key] | None]:
+        """Returns `_fitting` for one query, without the steps that have nothing to do in it."""
+        if on_mismatch is None and not wanted.checks_objects:
+            return self.decoded
+        return lambda record: self._fitting(record, on_mismatch, wanted)
 
     def _fitting(
         self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None

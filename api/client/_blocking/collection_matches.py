@@ -71,7 +71,7 @@ def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[
             raise
         return tested(wanted, *others)
     if not wanted.is_plain:
-        results._pages.keeps = lambda item: wanted.may_match(record_of(item))
+        results._pages.keeps = lambda item: wanted.may_keep(record_of(item))
         results._pages.check_skipped = lambda item: wanted.matches(record_of(item))
     return results
 

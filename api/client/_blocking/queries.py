@@ -40,6 +40,10 @@ class Query(Results[Item]):
     _anew: "Callable[..., Query[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
+    _is_lookup = False
+    """A collection's lookup of one value has no such state, so `first` need not translate the filter again."""
+
+    _new_wrapper: Callable[[], Callable[..., Any]] | None = None
     _diagnostics: Diagnostics
 
     def __init__(
@@ -59,7 +63,7 @@ class Query(Results[Item]):
         self._selects_all = False
         self._set_selects_all(self._request.criteria.filter in ("", "{}"))
         self._page_token = page_token
-        self._send = send
+        self._send = self._unwrapped_send = send
         self._actions = actions
         self._diagnostics = diagnostics
         self._count: Callable[[], int] | None = None
@@ -68,8 +72,9 @@ class Query(Results[Item]):
 
     def first(self) -> Item | None:
         """Fetches and returns only the first result, or None. It respects the order, limit, offset and page token."""
-        results = self._restarted(copy_message(self._request)) if self._anew is None else self._anew()
-        return results._only_first()
+        if self._anew is None or self._is_lookup:
+            return self._restarted(copy_message(self._request))._only_first()
+        return self._anew()._only_first()
 
     def exists(self) -> bool:
         """Returns whether the query has a `first` result."""
@@ -242,11 +247,13 @@ class Query(Results[Item]):
         results: Query[Item] = Query(
             pages=self._query_pages.restarted(request),
             page_token=self._page_token,
-            send=self._send,
+            send=self._unwrapped_send,
             actions=self._actions,
             diagnostics=self._diagnostics,
         )
         results._convert = self._convert
+        if self._new_wrapper is not None:
+            results._sent_through(self._new_wrapper)
         return results
 
     def _acting_on_matches(self, *, writes: bool) -> AbstractContextManager[None]:
@@ -276,9 +283,13 @@ class Query(Results[Item]):
         self._convert = lambda match: convert(match.record)
         return self
 
-    def _sent_through(self, wrapper: Callable[..., Any]) -> None:
-        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
-        self._send = partial(wrapper, self._send)
+    def _sent_through(self, new_wrapper: Callable[[], Callable[..., Any]]) -> None:
+        """From now on calls a wrapper with the function that sends, and with its arguments. Collections use it.
+
+        A restarted query gets its own wrapper.
+        """
+        self._new_wrapper = new_wrapper
+        self._send = partial(new_wrapper(), self._unwrapped_send)
         self._fetch = partial(fetch_page, self._send, self._query_pages, self._diagnostics)
 
 
@@ -294,6 +305,7 @@ def fetch_page(send: Send, pages: "QueryPages", diagnostics: Diagnostics) -> lis
 
     if (items := fetch_and_resize(pages, fetch)) is None:
         return None
-    diagnostics.relay(pages.new_warnings(), pages.request.order_by)
+    if warnings := pages.new_warnings():
+        diagnostics.relay(warnings, pages.request.order_by)
     diagnostics.after_page(pages.request, items)
     return items

@@ -75,6 +75,8 @@ class QueryPages(Pages):
 
     def new_warnings(self) -> list[str]:
         """Returns each warning of the nodes once. An explanation has its advice instead."""
+        if not self._warnings:
+            return []
         new = [message for message, was_issued in self._warnings.items() if not was_issued]
         self._warnings.update(dict.fromkeys(new, True))
         return [] if self.request.explain else new
@@ -96,9 +98,11 @@ class QueryPages(Pages):
             self._skip = 0
         self._has_previous |= bool(self._skip)
 
-    def restarted(self, request: queries_pb2.QueryRequest) -> "QueryPages":
+    def restarted(self, request: queries_pb2.QueryRequest, **changed: Any) -> "QueryPages":
         """The pages of the same query from its beginning."""
-        return QueryPages(query=request, **self._options)
+        pages = QueryPages(query=request, **self._options | changed)
+        pages.keeps, pages.check_skipped = self.keeps, self.check_skipped
+        return pages
 
     def begin_with(self, count: int) -> None:
         """Asks for `count` records first. Further pages have the usual size."""
@@ -146,9 +150,7 @@ class QueryPages(Pages):
     def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
         limit = self._options["limit"] or self._options["page_size"]
-        pages = QueryPages(query=request, **{**self._options, "limit": limit, "explain": True})
-        pages.keeps, pages.check_skipped = self.keeps, self.check_skipped
-        return pages
+        return self.restarted(request, limit=limit, explain=True)
 
     def _subject(self) -> str:
         return "a query"
@@ -162,7 +164,7 @@ class QueryPages(Pages):
         items = super()._items_in(page, merged)
         self.is_one_read &= self._is_first_response and not page.inexact
         self._is_first_response = False
-        for message in page.warnings:
+        for message in page.warnings[:]:  # a slice is faster than the iterator of protobuf
             self._warnings.setdefault(message, False)
         # The token of the first page lacks the index. A position in it would be read in another one, if that is new.
         self._query.page_token = self._query.page_token or page.first_page_token

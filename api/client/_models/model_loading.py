@@ -7,6 +7,7 @@ Functions raise ModelMismatch.
 
 from codecs import BOM_UTF8
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -15,6 +16,7 @@ from ..._internal.program_warnings import warn_program
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (
+    MODELS_CACHED_MAX,
     ModelMismatch,
     decoded_by_hook,
     is_pydantic,
@@ -30,13 +32,19 @@ from .nanoseconds import json_to_microseconds, rounds_up
 COMPUTING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
+@lru_cache(MODELS_CACHED_MAX)
+def _loading_of(model: type) -> tuple[tuple[StoredComputed, ...], bool]:
+    return stored_computed(model), is_pydantic(model)
+
+
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
     text = text.removeprefix(BOM_UTF8)  # an index finds such a record
     try:
-        for computed in stored_computed(model):
+        computed_fields, uses_pydantic = _loading_of(model)
+        for computed in computed_fields:
             text = computed.hidden_in(text)
-        if is_pydantic(model):
+        if uses_pydantic:
             return model.model_validate_json(text, by_alias=True, by_name=True)
         if rounds_up(text):
             text = json_to_microseconds(text, model)

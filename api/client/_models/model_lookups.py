@@ -6,6 +6,7 @@ as that of the general translation in model_selections.py.
 
 from collections.abc import Mapping
 from functools import lru_cache
+from sys import float_info
 from typing import Any
 from uuid import UUID
 
@@ -29,6 +30,11 @@ class ModelLookup(Struct, frozen=True):
     @property
     def given(self) -> Mapping[str, Any]:
         return {self.field.path: self.value}
+
+    @property
+    def may_be_rounded(self) -> bool:
+        """A model reads a number such as 5.0 as a float, which can't hold every large integer."""
+        return type(self.value) is int and self.value.bit_length() > float_info.mant_dig
 
     def written(self) -> Written:
         return {self.field.steps[0].names[0]: {"$eq": stored_operand(self.field, self.value)}}

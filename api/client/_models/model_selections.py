@@ -25,6 +25,7 @@ from .._core.wire import CheckedFilter
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
 from .clock_gaps import warn_of_bound
+from .model_computed import stored_computed
 from .model_conditions import (
     ORDERS,
     ObjectTests,
@@ -125,6 +126,9 @@ class ModelFilter:
         self.written = whole.sent
         self.doubts = whole.doubts
         self._counts_exactly = whole.counts_exactly
+        self.is_lookup = lookup is not None
+        is_exact = whole.counts_exactly and whole.doubts is not None
+        self._is_exact_lookup = lookup is not None and is_exact and not lookup.may_be_rounded
         if lookup is not None:
             self.is_widened = False
             self.sent: CheckedFilter | None = CheckedFilter(self._as_written.text)
@@ -216,6 +220,15 @@ class ModelFilter:
         """Whether the nodes judge each record that loads as the client would."""
         return self.doubts == []
 
+    @property
+    def checks_objects(self) -> bool:
+        """If not, `holds_for` is true for every object, and never warns."""
+        return not self.is_plain or bool(self.unclear or stored_computed(self._model))
+
+    def may_keep(self, record: Record) -> bool:
+        """`may_match` for a record that the nodes have selected by `sent`. An exact lookup need not load it."""
+        return self._is_exact_lookup or self.may_match(record)
+
     def divided(self) -> tuple[str, str | None] | None:
         """A filter for the records that certainly match, and one for those in doubt, if there can be any.
 
@@ -306,6 +319,7 @@ class ModelFilter:
         if self._given is None or (text := earlier_filter(self._model, self._given)) is None:
             return None
         earlier = copy(self)
+        earlier.is_lookup = earlier._is_exact_lookup = False
         if self.is_plain:  # no object is tested, so the nodes must still get the whole filter
             earlier.written = with_filters(self.written, [text])
             if earlier.written == self.written or not self._is_within_limits(earlier.written):
@@ -500,7 +514,8 @@ class PlannedSelection:
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
-        text = text_of(all_of([self.filter.written, self.order.condition]))
+        wanted = self.filter
+        text = str(wanted.sent) if wanted.is_lookup else text_of(all_of([wanted.written, self.order.condition]))
         return {"filter": text, "prefix": self.prefix, "order_by": self.order.stored}
 
     def with_order(self, text: str) -> str:

@@ -147,7 +147,8 @@ class CollectionKeys:
 
     def own(self, whole_key: bytes) -> Any:
         """The key that the program gets for one in the cluster."""
-        return self.key_type.loaded(whole_key.removeprefix(self.prefix), whole_key)
+        text = whole_key.removeprefix(self.prefix)
+        return text if self.key_type.kind is bytes else self.key_type.loaded(text, whole_key)
 
     def check_bounds(self, *bounds: Text | None) -> None:
         """Refuses a prefix, a start or an end that can't be meant for these keys."""

@@ -1,7 +1,7 @@
 """The direct translation of an equality gives what the general one does (P21)."""
 
 from dataclasses import dataclass
-from types import MappingProxyType
+from types import MappingProxyType, SimpleNamespace
 from typing import Annotated, Literal
 from uuid import UUID, uuid4
 
@@ -79,6 +79,23 @@ def test_both_translations_agree(model):
 
 def test_usual_fields_are_translated_directly():
     assert [name for name in DIRECT + GENERAL if any(lookup_in(Row, {name: each}) for each in VALUES)] == DIRECT
+
+
+@pytest.mark.parametrize("number", [7, 2**53 + 1])
+def test_a_lookup_keeps_the_same_records_without_loading_them(number):
+    class Counted(BaseModel):
+        __indexes__ = (Index("plain", "plain"), Index("doubled", "doubled"))
+        plain: int = 0
+        doubled: Annotated[int, AfterValidator(lambda value: 2 * value)] = 0
+
+    for name in Counted.model_fields:
+        wanted = PlannedSelection(keys=keys_of(Counted, b"r/", None, bytes), given={name: number}).filter
+        values = [f'{{"{name}":{form % number}}}'.encode() for form in ("%d", "%d.0", "%d0e-1", '"%d"', "[%d]")]
+        selected = [
+            SimpleNamespace(key=b"r/1", value=each) for each in values if parse_filter(wanted.sent).matches(each)
+        ]
+        assert selected
+        assert list(map(wanted.may_keep, selected)) == list(map(wanted.may_match, selected))
 
 
 def test_a_value_of_another_type_is_compared_as_usual():
