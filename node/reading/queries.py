@@ -8,6 +8,7 @@ one pass.
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress, cycle, zip_longest
@@ -25,7 +26,7 @@ from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, trun
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..statemachine.expiry import ReadTime
 from ..statemachine.query_spec import Edges, QuerySpec, Source
-from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
+from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum, verify_checksums
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
     END,
@@ -59,6 +60,8 @@ COUNTED_PAIR_WORK = 32
 """A count that must look into each pair does four times as much."""
 
 PROJECTED_ROW_WORK = 128
+
+ADJACENT_ROW_WORK = LOOKUP_WORK // 2
 
 PAIRS_PER_SEEK = 16
 """A count takes about as long for the start of a range as for this many pairs."""
@@ -197,17 +200,15 @@ def query_in_slices(
     matches: list[Match] = []
     size = 0
     is_dense = spec.result.with_records and not spec.source.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
-    rows = (yield from _read_ahead(view, wanted, spec)) if is_dense else {}
+    rows = (yield from _read_ahead(view, wanted, spec, times)) if is_dense else {}
     match_work = LOOKUP_WORK if spec.result.with_records and not rows else PAIR_WORK
     count = per_slice(match_work)
     for start in range(0, len(wanted), count):
         if start:
             yield count * match_work
         pairs = wanted[start : start + count]
-        if rows and not times:
-            some = [(key, verified_row(group, rows[key])) for key, group in pairs]
-        elif rows:
-            some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
+        if rows:
+            some = [(key, rows[key]) for key, _ in pairs]
         else:
             if spec.announce is not None and spec.result.with_records:
                 yield from spec.announce(row_keys_of(pairs, spec))
@@ -243,8 +244,10 @@ def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Ma
     return cut
 
 
-def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) -> Sliced[dict[bytes, bytes]]:
-    """The stored rows of the matches of a scan, by key. Those of a group are adjacent, so they need few seeks.
+def _read_ahead(
+    view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes
+) -> Sliced[dict[bytes, bytes]]:
+    """The verified rows of the matches of a scan, by key. Those of a group are adjacent, so they need few seeks.
 
     Returns nothing if they are large or exceed the size of a page, or if expired rows are between them.
     """
@@ -255,7 +258,7 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
         by_group.setdefault(group, []).append(key)
     rows: dict[bytes, bytes] = {}
     size = yielded = 0
-    count = per_slice(LOOKUP_WORK)
+    count = per_slice(ADJACENT_ROW_WORK)
     for group, keys in by_group.items():
         keys.sort()
         for first in range(0, len(keys), count):
@@ -266,7 +269,7 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
             size += sum(map(len, stored))
             if size > spec.limits.bytes_max or len(read) < len(some) or read[-1][0] != last:
                 return {}
-            rows.update(zip(some, stored, strict=True))
+            rows.update(zip(some, _rows_of(some, group, stored, times), strict=True))
             if (work := (size - yielded) // READS_PER_PARSE) >= WORK_PER_STEP:
                 yielded = size
                 yield work
@@ -670,6 +673,13 @@ def verified_row(group: int, stored: bytes | None) -> bytes:
         return verify_checksum(stored)
     except Damaged as error:
         raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
+
+
+def _rows_of(keys: Sequence[bytes], group: int, stored: Sequence[bytes], times: ReadTimes) -> list[bytes]:
+    if group not in times:
+        with suppress(Damaged):  # `_row_of` reports it, with its group
+            return verify_checksums(stored)
+    return [_row_of(key, group, row, times) for key, row in zip(keys, stored, strict=True)]
 
 
 def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:

@@ -87,6 +87,8 @@ IndexEntry: TypeAlias = tuple[str, bytes]
 
 _read_kind_and_size = Struct(f">c{ROW_HEAD_BYTES - 1}xI").unpack_from
 _read_size = Struct(">I").unpack_from
+_read_row_start = Struct(f">{ROW_HEAD_BYTES}sII").unpack_from
+"""The head of a row, the size of all its index entries, and that of the first."""
 _write_size = Struct(">I").pack
 _ROW_HEAD = Struct(">cQQI")
 """With the size of the index entries."""
@@ -275,7 +277,10 @@ def without_derived(rows: Iterable[bytes]) -> list[bytes]:
 def _without_derived(row: bytes) -> bytes:
     start = first = ROW_HEAD_BYTES + SIZE_BYTES
     try:
-        end = first + _read_size(row, ROW_HEAD_BYTES)[0]
+        head, entries_size, size = _read_row_start(row)
+        end = first + entries_size
+        if size >= DERIVED:  # the usual case: it has no explicit entries
+            return head + NO_INDEXES + row[end:]
         while start < end and (size := _read_size(row, start)[0]) < DERIVED:
             start += SIZE_BYTES + size
     except error:

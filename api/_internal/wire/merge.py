@@ -6,7 +6,8 @@ comes after its last match, so the page must not go beyond the earliest last mat
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from operator import gt, itemgetter, lt
+from itertools import groupby
+from operator import eq, gt, itemgetter, lt
 from typing import NamedTuple, TypeAlias
 
 from ...proto.ringhold.v1.kv_pb2 import StoredMatches
@@ -87,23 +88,18 @@ def merge_page(answers: Sequence[NodeMatches], *, limit: int, bytes_max: int, de
     for answer in answers:
         if answer.has_more or len(answer.matches) > 1:
             _check(answer, descending=descending)
-    matches: list[Match] = []
-    last = None
     ends = [answer.read_until or answer.matches[-1][0] for answer in answers if answer.has_more or answer.read_until]
     cut = (max if descending else min)(ends) if ends else None
-    is_full = False
-    for match in _up_to_first_cut(answers, cut, descending=descending):
-        if match[0] == last:
-            continue
-        if len(matches) == limit:
-            is_full = True
-            break
-        matches.append(match)
-        last = match[0]
-    within = truncate_to_bytes(matches, bytes_max)
-    if is_full or len(within) < len(matches):
+    matches = list(_up_to_first_cut(answers, cut, descending=descending))
+    pairs = list(map(_pair_of, matches))
+    if any(map(eq, pairs, pairs[1:])):
+        matches = [next(same) for _, same in groupby(matches, _pair_of)]
+    within = truncate_to_bytes(matches[:limit], bytes_max)
+    if len(within) < len(matches):
         return Page(within, True, within[-1][0])
-    return Page(within, cut is not None, last if cut is None else cut)
+    if cut is not None:
+        return Page(within, True, cut)
+    return Page(within, False, pairs[-1] if pairs else None)
 
 
 def _up_to_first_cut(answers: Sequence[NodeMatches], cut: bytes | None, *, descending: bool) -> Iterable[Match]:
