@@ -250,8 +250,7 @@ def _matching(sieve: Sieve, rows: Sequence[Row], values: Sequence[bytes]) -> Sli
             matching.append(position)
             continue
         value = values[position]
-        document = wanted.reader.read_at_once(value)
-        is_match, work = (None, 0) if document is None else wanted.test_flat(document)
+        document, is_match, work = wanted.test_at_once(value)
         try:
             if document is None:
                 is_match = yield from wanted.matches_sliced(value)

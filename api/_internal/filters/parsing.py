@@ -41,7 +41,7 @@ from .conditions import (
     all_of,
     paths_of,
 )
-from .documents import FieldReader
+from .documents import Document, FieldReader
 from .equalities import Equality, equality_in
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 from .pattern_syntax import BadPattern
@@ -133,6 +133,12 @@ class Filter:
         """
         return finished(self.matches_sliced(value))
 
+    def test_at_once(self, value: bytes) -> tuple[Document | None, bool | None, int]:
+        """Returns the document, whether it matches, and the work of the test. What could need a pause is None."""
+        document = self.reader.read_at_once(value)
+        is_match, work = (None, 0) if document is None else self.test_flat(document)
+        return document, is_match, work
+
     def matches_sliced(self, value: bytes, key: bytes | None = None) -> Sliced[bool]:
         """PatternTooCostly names the `key`, so pass it only if the user may read the record."""
         if self.is_empty:
@@ -215,10 +221,16 @@ _parse_long = lru_cache(maxsize=8)(_parse)
 def _parse_short(text: str) -> Filter:
     if (equality := equality_in(text)) is None:
         return _parse(text)
-    path = parse_field_path(equality.field)
+    path, reader = _path_and_reader(equality.field)
     operand = Operand(equality.value, _CONVERSIONS_BY_TYPE.get(type(equality.value)))
     root = Compare(path, Operator.EQUAL, operand)
-    return Filter(equality.text, root, _shared_reader(frozenset([path])), equality=equality)
+    return Filter(equality.text, root, reader, equality=equality)
+
+
+@lru_cache(maxsize=256)
+def _path_and_reader(name: str) -> tuple[Path, FieldReader]:
+    path = parse_field_path(name)
+    return path, _shared_reader(frozenset([path]))
 
 
 def parse_json(text: str) -> Any:

@@ -110,7 +110,8 @@ class Joins:
 
     async def _alone(self, member: Member, ask: Callable[[Any], Awaitable[Any]]) -> Any:
         response = await ask(member.request)
-        observe(self._shapes, member, response, _items_in(member, response))
+        if response.join_offer or member.shape in self._shapes:  # a unique lookup has nothing to teach
+            observe(self._shapes, member, response, _items_in(member, response))
         return response
 
     async def _ask_for(self, party: Party, members: Sequence[Member], ask: Callable[[Any], Awaitable[Any]]) -> None:

@@ -5,7 +5,7 @@ A page token has the plan's choice, so a new index does not change the order of 
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import sha256
 from itertools import count
 
@@ -13,7 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from .....api._internal.filters.parsing import parse_filter
-from .....api._internal.indexes.index_definitions import FIELDS_MAX
+from .....api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
+from .....api._internal.indexes.index_fields import IndexField
 from .....api._internal.values.paths import path_text
 from .....api._internal.wire import page_token
 from .....api._internal.wire.merge import Match
@@ -183,11 +184,8 @@ class QueryPages:
             if access.whole_value and is_first_page and not (selection.has_tag or call.asking.reading.is_stale):
                 selection = replace(selection, claimed_by=selection.claim_names)
             if request.stored_format:
-                paths = [path_text(own_path(each)) for each in access.definition.fields]
-                response.claims.MergeFrom(
-                    kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
-                )
-                response.claims.descending.extend(sorted(access.definition.descending))
+                definition = access.definition
+                response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
         if request.count_only:
             selection = await self._marked_if_covered(selection, planned, call.asking.topology)
             found = await self._count(call, selection, planned.choice, response)
@@ -328,6 +326,13 @@ class QueryPages:
             test=plan.spec.test,
             result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
         )
+
+
+@lru_cache(maxsize=DEFINITIONS_MAX)
+def _claims_of(stored_name: str, fields: tuple[IndexField, ...], descending: frozenset[int]) -> kv_pb2.IndexClaims:
+    """Returns what a client needs to route lookups in a unique index. Responses share it, so do not modify it."""
+    paths = [path_text(own_path(each)) for each in fields]
+    return kv_pb2.IndexClaims(name=stored_name, fields=len(paths), paths=paths, descending=sorted(descending))
 
 
 def _with_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:

@@ -14,7 +14,6 @@ from functools import partial
 from typing import TypeAlias
 
 from .....api._internal.documents.json_texts import has_many_values
-from .....api._internal.filters.parsing import Filter
 from .....api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from .....api._internal.wire.merge import NodeMatches, Page
 from .....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
@@ -101,20 +100,19 @@ class UniqueLookups:
                 return None
         except RowsDamaged as error:  # a row that another node has sent
             raise unreadable("the record", error) from error
-        needs_memory = (test.filter is not None or result.fields) and has_many_values(row)
+        wanted = test.filter
+        if wanted is not None and wanted.equality is not None and not result.fields:
+            _, is_match, _ = wanted.test_at_once(value_in_row(row))
+            if is_match is not None:
+                return row if is_match else None
+        needs_memory = (wanted is not None or result.fields) and has_many_values(row)
         async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if test.filter is not None and not await self._passes(test.filter, key, value_in_row(row), deadline):
+            left_s = deadline - self._router.clock.now()
+            if wanted is not None and not await filter_in_time(wanted.matches_sliced(value_in_row(row), key), left_s):
                 return None
             if result.fields and result.with_records:
                 ((_, row),) = await with_pauses(projected([(key, row)], result.fields))
         return row
-
-    async def _passes(self, wanted: Filter, key: bytes, value: bytes, deadline: float) -> bool:
-        if wanted.equality is not None and (document := wanted.reader.read_at_once(value)) is not None:
-            is_match, _ = wanted.test_flat(document)
-            if is_match is not None:
-                return is_match
-        return await filter_in_time(wanted.matches_sliced(value, key), deadline - self._router.clock.now())
 
     async def _holder(
         self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
