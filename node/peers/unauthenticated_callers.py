@@ -1,6 +1,7 @@
 """Counts and logs callers that speak as nodes, but do not know the cluster secret."""
 
 import re
+from functools import lru_cache
 from urllib.parse import unquote
 
 from ..runtime.clock import Clock
@@ -26,6 +27,7 @@ class UnauthenticatedCallers:
         self._limit.log(self._warn, "caller_not_authenticated", host, self._clock.now(), address=host, reason=reason)
 
 
+@lru_cache(maxsize=256)  # a quiet node samples the caller of every request
 def host_of(address: str) -> str:
     """The host in an address as gRPC or aiohttp reports it.
 

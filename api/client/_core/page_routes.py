@@ -19,7 +19,7 @@ from ..._internal.wire.merge import VALUE_END
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from .calls import CallContext, Effect, Finish, ReadCall, Result
-from .wire import PageRequest, copy_message
+from .wire import PageRequest, copy_message, missing_partitions_of
 
 AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
 
@@ -138,8 +138,10 @@ class DirectedPageCall(ReadCall[Result]):
         self._query = request
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
-        header = kv_pb2.Header(partition=self._partition(), topology_epoch=response.topology_epoch)
-        if response.stale or getattr(response, "missing_partitions", ()):  # then the leader may still be failing
+        header = kv_pb2.Header()  # faster than with keywords
+        header.partition = self._partition() or 0
+        header.topology_epoch = response.topology_epoch
+        if response.stale or missing_partitions_of(response):  # then the leader may still be failing
             header.stale = True
         self._context.routing.observe_header(header, self._address, now)
         observe_claims(self._context, self._query, response)

@@ -203,13 +203,13 @@ class Pages:
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
         self.examined += page.examined
-        self.is_compound = getattr(page, "is_compound", False)
+        self.is_compound = isinstance(page, kv_pb2.GetByIndexResponse) and page.is_compound
         if page.stale:
             self.stale = True
             behind_ms = wire.behind_ms_of(page)
             is_known = self.behind_ms is not None and behind_ms is not None
             self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
-        if missing := getattr(page, "missing_partitions", ()):
+        if missing := wire.missing_partitions_of(page):
             self.missing_partitions = tuple(sorted({*self.missing_partitions, *missing}))
         return items
 

@@ -54,7 +54,8 @@ def stored_items(query: wire.PageRequest, page: wire.PageResponse, matches: Iter
     stale, behind_ms = page.stale, wire.behind_ms_of(page)
     try:
         if not isinstance(query, kv_pb2.ScanRequest):
-            return _matches_of(matches, getattr(query, "with_records", True), stale, behind_ms)
+            with_records = not isinstance(query, kv_pb2.GetByIndexRequest) or query.with_records
+            return _matches_of(matches, with_records, stale, behind_ms)
         if query.keys_only:
             return [key for key, _ in matches]
         return [_record_of(key, row, stale, behind_ms) for key, row in matches]

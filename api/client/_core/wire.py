@@ -1,6 +1,6 @@
 """Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
-from collections.abc import Iterable, Mapping, MutableSequence
+from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import fields
 from typing import Any, Self, TypeAlias, TypeVar
 
@@ -585,6 +585,11 @@ def topology_of(answer: cluster_pb2.TopologyResponse) -> ClusterTopology:
 
 def explanation_of(key: bytes, answer: cluster_pb2.ExplainResponse) -> Explanation:
     return result_of(Explanation, answer, key=key, leader=answer.leader or None, indexes=indexes_of(answer.indexes))
+
+
+def missing_partitions_of(page: Message) -> Sequence[int]:
+    """A `query` has none. `getattr` with a default is slow, because protobuf raises an exception for it."""
+    return page.missing_partitions if isinstance(page, (kv_pb2.GetByIndexResponse, kv_pb2.ScanResponse)) else ()
 
 
 def copy_message(message: AnyMessage) -> AnyMessage:

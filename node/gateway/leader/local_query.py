@@ -6,11 +6,11 @@ Concurrent queries share the view (passes.py). A query gets a timer only while i
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ....api._internal.slicing import Sliced, per_slice
@@ -90,7 +90,7 @@ class NodeAnswer(NamedTuple):
     counts: Sequence[GroupCount] = ()
 
 
-class SelectedGroups(NamedTuple):
+class SelectedGroups(Struct, frozen=True):
     """The groups that this node reads and those that it refuses. `behind_ms` is the staleness bound of the former."""
 
     groups: Sequence[int]
@@ -103,8 +103,7 @@ SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
 WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
 
 
-@dataclass(slots=True)
-class ViewedGroups:
+class ViewedGroups(Struct, frozen=True):
     """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
 
     `outlines` has the distinct catalogs of the groups, each with one of its groups, and `array_fields` the distinct
@@ -343,7 +342,7 @@ class LocalQueries:
         return SelectedGroups(list(behind_ms), refused, max_behind_ms(behind_ms.values()))
 
     async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
-        groups, refused, behind_ms = viewed.selected
+        groups, refused = viewed.selected.groups, viewed.selected.refused
         found, counts = NO_MATCHES, NO_COUNTS
         planned = spec.source
         try:
@@ -378,7 +377,7 @@ class LocalQueries:
             raise
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         found = found if spec.source is planned else found._replace(is_narrowed=True)
-        return NodeAnswer(found, refused, behind_ms, lost, counts)
+        return NodeAnswer(found, refused, viewed.selected.behind_ms, lost, counts)
 
     async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Warm the place at which the query begins in each group."""
