@@ -87,8 +87,7 @@ IndexEntry: TypeAlias = tuple[str, bytes]
 
 _read_kind_and_size = Struct(f">c{ROW_HEAD_BYTES - 1}xI").unpack_from
 _read_size = Struct(">I").unpack_from
-_read_row_start = Struct(f">{ROW_HEAD_BYTES}sII").unpack_from
-"""The head of a row, the size of all its index entries, and that of the first."""
+_read_row_start = Struct(f">{ROW_HEAD_BYTES}sI").unpack_from
 _write_size = Struct(">I").pack
 _ROW_HEAD = Struct(">cQQI")
 """With the size of the index entries."""
@@ -270,17 +269,22 @@ def split_expiry(row: bytes) -> tuple[bytes, int]:
 
 def without_derived(rows: Iterable[bytes]) -> list[bytes]:
     """The payloads of rows with only their explicit index entries. What is no row stays as it is."""
-    # With bytes, `find` is three times as fast as `in`, which first tries to convert its operand to a number.
-    return [row if row.find(_DERIVED_SIZE_START) < 0 else _without_derived(row) for row in rows]
+    first = ROW_HEAD_BYTES + SIZE_BYTES
+    stripped = []
+    for row in rows:
+        if row.startswith(_DERIVED_SIZE_START, first):  # the usual case: it has no explicit entries
+            head, entries_size = _read_row_start(row)
+            stripped.append(head + NO_INDEXES + row[first + entries_size :])
+        else:
+            # With bytes, `find` is three times as fast as `in`, which first tries to convert its operand to a number.
+            stripped.append(row if row.find(_DERIVED_SIZE_START) < 0 else _without_derived(row))
+    return stripped
 
 
 def _without_derived(row: bytes) -> bytes:
     start = first = ROW_HEAD_BYTES + SIZE_BYTES
     try:
-        head, entries_size, size = _read_row_start(row)
-        end = first + entries_size
-        if size >= DERIVED:  # the usual case: it has no explicit entries
-            return head + NO_INDEXES + row[end:]
+        end = first + _read_size(row, ROW_HEAD_BYTES)[0]
         while start < end and (size := _read_size(row, start)[0]) < DERIVED:
             start += SIZE_BYTES + size
     except error:
