@@ -13,6 +13,7 @@ from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.patterns import PatternTooCostly, too_costly
 from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
+from ...api.errors import Reason, error_for, format_key
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..statemachine.cost import Cost
@@ -91,6 +92,8 @@ class AggregatePage:
             1, min(RECORDS_PER_BATCH, spec.limits.bytes_max // 2 // self._accumulation.record_bytes_max)
         )
         self._sieve = None if spec.test.filter is None else Sieve(spec.test.filter)
+        refuse_if = self._aggregate.aggregation.refuse_if
+        self._refusals = None if refuse_if is None else Sieve(refuse_if)
         self._examined = 0
         self._examined_min = 0
         self.cost = Cost()
@@ -223,6 +226,10 @@ class AggregatePage:
             matching = yield from _matching(self._sieve, rows, values)
             rows = [rows[position] for position in matching]
             values = [values[position] for position in matching]
+        if self._refusals is not None and (refused := (yield from _matching(self._refusals, rows, values))):
+            key = rows[refused[0]][0][PREFIX_BYTES:]
+            message = f"record {format_key(key)} matches refuse_if"
+            raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": key.hex()})
         yield from self._accumulation.add(values, lambda position: rows[position][0][PREFIX_BYTES:])
 
     def _chosen(self, group: int, rows: Sequence[Row], payloads: Sequence[bytes]) -> list[bool] | None:

@@ -151,6 +151,7 @@ async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(sp
 
         calls = (
             (lambda: tasks.count(filter=done), int),
+            (lambda: tasks.query(done, allow_scan=True).count(), int),
             (lambda: tasks.query({"list": "a", **done}).count(), int),
             (lambda: tasks.count_matches("by_list", "a", filter=done), int),
             (lambda: tasks.count_by_value("by_list", filter=done), lambda it: it[0].matches),

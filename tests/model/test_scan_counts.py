@@ -3,12 +3,14 @@
 import pytest
 from model.cluster import client_of
 from model.test_planned_queries import store
+from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._core import page_calls
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
 from ringhold.node.gateway.queries.execution import counts
+from ringhold.node.reading import aggregates
 
 pytestmark = pytest.mark.long
 
@@ -46,6 +48,23 @@ async def test_no_record_is_read_twice_unless_the_count_began_at_an_earlier_leve
             pages.append(await sender_of(client).bulk_read(request, None))
         assert sum(each.count for each in pages) == 30
         assert (sum(each.examined for each in pages) > len(DOCUMENTS)) == begins_before_upgrade
+
+
+class Number(BaseModel):
+    even: bool
+
+
+@virtual_time
+async def test_a_collection_scans_once_unless_a_value_has_an_unusual_spelling(monkeypatch):
+    async with client_of(3, page_counted_max=3) as client:
+        await store(client, DOCUMENTS)
+        query = client.collection(Number, prefix="s/").query(EVEN, allow_scan=True)
+        read = []
+        verify = aggregates.verify_checksums
+        monkeypatch.setattr(aggregates, "verify_checksums", lambda rows: read.extend(rows) or verify(rows))
+        assert (await query.count(), len(read)) == (10, 20)
+        await store(client, {"s/yes": {"even": "yes"}, "s/no": {"even": "no"}})
+        assert await query.count() == 11
 
 
 @virtual_time

@@ -260,11 +260,6 @@ class Accumulation:
         """Adds the values of some records. Raises RECORD_NOT_AGGREGATABLE, with the key that `key_of` gives."""
         if not values:
             return
-        if (refuse_if := self._aggregation.refuse_if) is not None:
-            for position, value in enumerate(values):
-                if (yield from refuse_if.matches_sliced(value)):
-                    message = f"record {format_key(key_of(position))} matches refuse_if"
-                    raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": key_of(position).hex()})
         if self._reader is None:  # only the records are counted, whatever their values
             self._count([()] * len(values))
             return

@@ -116,6 +116,7 @@ from .collection_matches import (
     count_tested,
     count_values,
     counted_by_nodes,
+    counted_in_one_scan,
     pages_of,
     pages_with_warning,
     records_of,
@@ -939,6 +940,10 @@ class Collection(Generic[Model, Key, KeyInShard]):
                 return (pages_of if chosen.has_one_entry else pages_with_warning)(query(chosen.filter.sent))
 
             is_stale = options.get("consistency") == "stale"
+            if options.get("allow_scan") and not (is_stale or chosen.may_use_index):
+                total = counted_in_one_scan(self.client, chosen.filter, chosen.prefix, options.get("timeout"))
+                if total is not None:
+                    return total
             each_once = partial(self._each_once, chosen, options)
             candidates = partial(self._walked, chosen, options, by_index if is_stale else each_once)
             return count_tested(chosen.filter, lambda text: query(text).count(), candidates)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, VALUES_LEVEL
+from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, SCAN_COUNTS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
@@ -15,15 +15,16 @@ from ..._internal.program_warnings import warn_program
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
 from .._core import wire
+from .._core.query_pages import criteria_of
 from .._models.model_filters import text_of
 from .._models.model_indexes import ModelIndex
 from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import Results
-from .paging import MOVING_RECORDS, in_order_of_values
+from .paging import MOVING_RECORDS, all_pages, in_order_of_values
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -146,6 +147,27 @@ def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Cou
         if at_least >= at_most:
             return at_most
     return None
+
+
+def counted_in_one_scan(client: "Client", wanted: ModelFilter, prefix: bytes, timeout: Duration | None) -> int | None:
+    """Saves the second pass of `counted_by_nodes`: the scan fails if a candidate is in doubt. Then it returns None."""
+    sender = sender_of(client)
+    if not wanted.doubts or sender.core.routing.feature_level < SCAN_COUNTS_LEVEL:
+        return None
+    doubts = text_of({"$or": wanted.doubts})
+    if len(doubts.encode()) > DOUBTS_BYTES_MAX or wanted.among(wanted.doubts) is None:
+        return None
+    request = AggregateRequest(criteria=criteria_of(wanted.sent, prefix, allow_scan=True))
+    request.aggregation.refuse_if = doubts
+    total = 0
+    try:
+        for page in all_pages(sender, request, timeout):
+            total += sum(group.count for part in page.parts for group in part.groups)
+    except Conflict as error:
+        if error.reason != Reason.RECORD_NOT_AGGREGATABLE:
+            raise
+        return None
+    return total
 
 
 def aggregate_in_nodes(

@@ -507,6 +507,10 @@ class PlannedSelection:
         return [earlier]
 
     @property
+    def may_use_index(self) -> bool:
+        return bool(self._indexed)
+
+    @property
     def has_one_entry(self) -> bool:
         """Whether the filter has one value for each field of the indexes that may serve, so that no match can move."""
         values = selected_values(self._given)
