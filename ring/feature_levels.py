@@ -117,6 +117,8 @@ CHECKED_BATCH_IDS_LEVEL = 5
 
 SCAN_COUNTS_LEVEL = 6
 """A count that scans with a filter runs as an aggregate: leaders respect its key range, and gateways read its token."""
+GAPLESS_INDEXES_LEVEL = 6
+"""Partitions track which new indexes have every record that matches `$ne: null`, and leaders check that for counts."""
 CROSS_SHARD_QUERIES_LEVEL = 6
 """Leaders validate a transaction's queries across shards, and replicas recognize its parts."""
 REPLICA_COMPARISON_LEVEL = 6

@@ -230,6 +230,8 @@ class IndexBuilder:
     async def _propose(self, group: int, index: LocalIndex, step: IndexStep) -> None:
         if self._context.topology_store.topology.feature_level < EMPTY_BUILDS_LEVEL:
             step.records_without_entries = step.records_filtered_out = 0
+        if step.has_gap and step.id not in self._groups.state_machine(group).state.gapless_indexes:
+            step.has_gap = False  # below feature level 6 no index is tracked, and replicas may not know the field
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         stored_bytes = _stored_bytes(step, command)
         mutations = max(1, len(step.records))

@@ -9,7 +9,7 @@ from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ...ring.feature_levels import INDEXES_LEVEL
+from ...ring.feature_levels import GAPLESS_INDEXES_LEVEL, INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.records import unreadable
@@ -192,4 +192,5 @@ class Catalogs:
         command = IndexCommand(catalog=catalog, expected_version=request.expected_version)
         command.begins_survey = self._builder.may_survey
         command.begins_nesting_survey = self._builder.may_survey_nesting
+        command.tracks_gaps = self._context.topology_store.topology.feature_level >= GAPLESS_INDEXES_LEVEL
         return encode_index_command(command)

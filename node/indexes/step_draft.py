@@ -17,6 +17,7 @@ from ..statemachine.encoding import (
     encode_derived,
     with_derived,
 )
+from ..statemachine.index_gaps import GapSearch
 from ..statemachine.row_splicing import split_row
 from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import Row
@@ -42,6 +43,7 @@ class StepDraft:
         deriver = deriver_of(self._definition) if index.state == BUILDING else deriver_of()
         self._deriver = deriver.on_key(index.entry.prefix)
         self._step = IndexStep(stamp=stamp, id=index.entry.id, start=index.position)
+        self._gaps = GapSearch([(index.entry.id, self._definition)]) if index.state == BUILDING else None
         self._add_record = self._step.records.add
         self._cost = Cost()
         self._added_bytes = 0
@@ -55,6 +57,7 @@ class StepDraft:
         name = escape(self._definition.stored_name.encode())
         is_empty = self._index.state == BUILDING and has_built_no_entry(self._index)
         examined = unreported_work = 0
+        has_gap = False
         for (stored_key, _), row in zip(rows, verify_checksums([stored for _, stored in rows]), strict=True):
             key = stored_key[PREFIX_BYTES:]
             version, others, old, rest = split_row(row, name)
@@ -68,6 +71,7 @@ class StepDraft:
             except NotIndexable as error:
                 self._add_problem(key, version, str(error))
             else:
+                has_gap = has_gap or (not entries and self._may_be_gap(value))
                 if is_empty := is_empty and not entries:
                     yield from cost.counting(self._count_without_entry(value))
                 self._add_change(key, version, old, encode_derived(entries) if entries else b"")
@@ -81,11 +85,15 @@ class StepDraft:
                 yield unreported_work
                 unreported_work = 0
         step.examined = examined
+        step.has_gap = has_gap
         # Only an applied failure lets it skip the rest. Replicas ignore the problem of a record that has changed since,
         # and would then call the index ready (P15).
         if examined and not (self._lacks_room and self._index.records_failed):
             step.next = key + b"\x00"
         return step
+
+    def _may_be_gap(self, value: bytes) -> bool:
+        return self._gaps is not None and bool(self._gaps.indexes_with_gap(NO_INDEXES + value))
 
     def _add_change(self, key: bytes, version: int, old: bytes, new: bytes) -> None:
         """`old` and `new` are the record's entry lists in this index."""

@@ -4,7 +4,8 @@ In all other fields, each condition of a filter speaks of the same value, so a l
 parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
 that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
 
-Indexes with entries from nested arrays (nested_arrays.py) are noted in the same way.
+Indexes with entries from nested arrays (nested_arrays.py) are noted in the same way. Gaps (index_gaps.py) need no
+survey, because an index counts as gapless only if it has been tracked since its build began.
 """
 
 from bisect import bisect_left
@@ -51,11 +52,23 @@ class ArrayFields:
         """Their numbers; None until the survey is done. It may also have some of a branch that was undone."""
         self.nested: frozenset[int] | None = None
         """Likewise, the ids of the indexes with entries from nested arrays."""
+        self.gapless: frozenset[int] = frozenset()
+        """The ids of the indexes without gaps. It may lack some after a branch was undone."""
         self._publish()
 
     def _publish(self) -> None:
         self.known = frozenset(self._state.array_fields) if self._state.survey == DONE else None
         self.nested = frozenset(self._state.nested_indexes) if self._state.nesting_survey == DONE else None
+        self.gapless = frozenset(self._state.gapless_indexes)
+
+    def set_gapless(self, index_ids: Iterable[int]) -> None:
+        self._state.gapless_indexes[:] = sorted(index_ids)
+        self._publish()
+
+    def add_gaps(self, index_ids: Sequence[int]) -> None:
+        gapless = set(self._state.gapless_indexes[:])
+        if not gapless.isdisjoint(index_ids):
+            self.set_gapless(gapless.difference(index_ids))
 
     def add(self, numbers: Iterable[int]) -> None:
         self._insert(self._state.array_fields, numbers)

@@ -8,9 +8,9 @@ counters of builds, so it is identical in all partitions whose indexes have the 
 once and derives its lookup tables from it. A write finds its indexes by a binary search among the prefixes.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import replace
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -31,6 +31,7 @@ from ..storage.engine import Reader
 from ..storage.keyspace import catalog_key, escape
 from .contract import UnknownCommand
 from .encoding import is_valid_derived
+from .index_gaps import GapSearch
 from .staged import StagedBatch
 from .stored_names import stored_name
 
@@ -148,6 +149,24 @@ class Outline:
     @cached_property
     def deriver(self) -> Deriver:
         return Deriver(self.definitions_in(DERIVING))
+
+    @cached_property
+    def deriving_by_prefix(self) -> PrefixTable[tuple[int, IndexDefinition]]:
+        return PrefixTable((definition.prefix, (index_id, definition)) for index_id, definition in self._deriving())
+
+    def _deriving(self) -> list[tuple[int, IndexDefinition]]:
+        """The indexes for which leaders derive entries, with their ids."""
+        return [(self.ids[position], self.definitions[position]) for position in self.positions_in(DERIVING)]
+
+    @cached_property
+    def gap_search_of_all(self) -> GapSearch:
+        return GapSearch(self._deriving())
+
+    @cached_property
+    def gap_search(self) -> Callable[[bytes], GapSearch | None]:
+        """Returns the search for a prefix in `deriving_by_prefix`. Creating all at once could stall the node (P8)."""
+        table = self.deriving_by_prefix
+        return cache(lambda prefix: GapSearch(indexes) if (indexes := table.on_key(prefix)) else None)
 
     @cached_property
     def reserved_names(self) -> frozenset[str]:

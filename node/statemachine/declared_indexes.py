@@ -3,7 +3,7 @@
 They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 from ...api._internal.indexes.index_derivation import Deriver
@@ -45,6 +45,7 @@ from .encoding import (
     stored_entries,
 )
 from .nested_arrays import nested_indexes_in
+from .operations import SET, Operation
 from .parts import Parts
 from .row_splicing import split_entry_list, split_row
 from .staged import StagedBatch
@@ -118,14 +119,37 @@ class DeclaredIndexes:
         if self._state.nesting_survey and content.find(b"[") != content.rfind(b"["):
             self.array_fields.add_nested(nested_indexes_in(content, self.outline(staged)))
 
+    def note_gaps(self, operations: Iterable[Operation], staged: StagedBatch) -> None:
+        """Call this with a plain Set for every stored record, even if it has no entries. Raises Damaged."""
+        if not self._state.gapless_indexes:
+            return
+        outline = self._outline or self.outline(staged)
+        sets = [each for each in operations if each[0] == SET]
+        if len(sets) > 1 and outline.gap_search_of_all.rules_out([content for _, _, content in sets]):
+            return
+        for _, key, content in sets:
+            search = outline.gap_search(outline.deriving_by_prefix.longest(key))
+            if search is not None and (index_ids := search.indexes_with_gap(content)):
+                self.array_fields.add_gaps(index_ids)
+
+    def _track_gaps(self, command: IndexCommand, before: Outline, after: Outline) -> None:
+        """An index that has just become BUILDING is about to visit every record, so its build finds all gaps."""
+        gapless = after.ids_in(DERIVING).intersection(self._state.gapless_indexes[:])
+        if command.tracks_gaps:
+            gapless |= after.ids_in((BUILDING,)) - before.ids_in(DERIVING)
+        self.array_fields.set_gapless(gapless)
+
     def _change_catalog(self, command: IndexCommand, staged: StagedBatch) -> None:
         copy = load_copy(staged, self._group)
+        before = copy.outline
         if command.HasField("step"):
             self._step(copy, command.step, staged)
         elif command.catalog.version >= copy.stored.catalog.version:
             self._adopt(copy, command.catalog, staged)
         payload = copy.stored.SerializeToString()
         self._outline = outline_of(payload)
+        if command.HasField("catalog"):
+            self._track_gaps(command, before, self._outline)
         self._state.has_unfinished_index = self._outline.unfinished is not None
         self._state.has_unique_index = bool(self._outline.unique_names)
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(payload)
@@ -201,6 +225,8 @@ class DeclaredIndexes:
         stamp = self._state.catalog_stamp
         if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
             return
+        if step.has_gap:
+            self.array_fields.add_gaps([step.id])
         name = keyspace.escape(stored_name(index.entry).encode())
         is_full = copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES
         failures_max = len(index.failures) if is_full else FAILURES_KEPT_MAX

@@ -138,6 +138,8 @@ class RecordTest(Struct, frozen=True):
     """For a pair that `entries` rejects: the edge up to which it rejects all following pairs too. Else empty."""
     is_covered: bool = False
     """For a count: each selected entry proves the filter, unless it is from a nested array (covered_filters.py)."""
+    needs_gapless_index: bool = False
+    """For a count of `$ne: null`: leaders refuse it if a match may have no entry (index_gaps.py)."""
 
 
 class AggregateSpec(NamedTuple):
@@ -167,6 +169,8 @@ class SortIndex(Struct, frozen=True):
     fields: int
     shared_fields: int
     descending: frozenset[int]
+    has_all_matches: bool = False
+    """No record that the index lacks can match, so there is no scan. Only the leader sets it."""
 
 
 class Sorting(Struct, frozen=True):

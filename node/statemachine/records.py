@@ -564,6 +564,7 @@ class RecordStateMachine:
                 changes[index_prefix + entry + key] = b""
         if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
             return b""
+        self.indexes.note_gaps(((SET, key, rest[RESTORED_CONTENT_AT:]) for _, key, rest in operations), staged)
         for content, entries in indexed:
             self.indexes.note_value(content, staged)
             if len(entries) > 1:
@@ -584,7 +585,7 @@ class RecordStateMachine:
         self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
         return encode_effect(RESTORED, version)
 
-    def _change_records(  # noqa: C901, PLR0915 - every write passes this loop, so it makes few calls
+    def _change_records(  # noqa: C901, PLR0912, PLR0915 - every write passes this loop, so it makes few calls
         self,
         operations: Sequence[Operation],
         staged: StagedBatch,
@@ -646,6 +647,8 @@ class RecordStateMachine:
                 self._index_rows.replace(key, old_content, new_content, staged)
             if cost.work >= pause_at - staged.bytes_read:  # as `must_pause`, but faster
                 break
+        if state.catalog_stamp:
+            self.indexes.note_gaps(operations[: len(effects)], staged)
         if keys < 0 or size < 0:
             raise Damaged("the group has more records than its state says")
         state.revision, state.keys, state.bytes = revision, keys, size

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from model.cluster import client_of
+from model.cluster import client_of, replaced
 from model.test_planned_queries import by_pages, keys_of, store
 from model.test_sort_costs import observe_sorts
 from pydantic import BaseModel, Field
@@ -81,6 +81,62 @@ async def test_not_null_is_listed_and_counted_and_warns_only_when_it_scans(monke
         assert await by_range.count() == len(await keys_of(by_range)) == 8
 
 
+@pytest.mark.parametrize(
+    ("fields", "gap"),
+    [(["a"], "[]"), sweep(["-a", "b"], "NaN"), sweep(["a:number"], '"NaN"'), sweep(["a:default=0"], "[[null]]")],
+)
+@virtual_time
+async def test_not_null_reads_only_the_index_until_a_match_has_no_entry(fields, gap, monkeypatch):
+    monkeypatch.setattr(sort_warnings, "QUIET_SCAN_RECORDS_MAX", 1)
+    values = [*range(8), [1, 9], [2, None], *[None] * 30]
+    async with client_of(3, page_examined_max=4) as client:
+        await store(client, {str(number): {"a": a, "tags": []} for number, a in enumerate(values)})
+        query = partial(client.query, {"a": {"$ne": None}}, order_by="-a")
+        scanned = await keys_of(query(allow_scan=True))
+        await client.create_index("by_a", fields=fields)
+        assert await by_pages(query, 4) == (scanned, scanned)
+        assert (await query().explain()).examined < 30
+        assert await query().count() == len(scanned) == 9
+
+        await client.set("gap", f'{{"a": {gap}}}')
+        with pytest.warns(UserWarning, match="this query scans all records"):
+            assert await keys_of(query()) == [*scanned, b"gap"]
+        with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
+            assert await query().count() == 10
+
+        await client.delete("gap")
+        await client.rebuild_index("by_a")
+        assert await query().count() == len(await keys_of(query())) == 9
+
+
+@virtual_time
+async def test_an_index_from_an_earlier_level_is_not_trusted_to_have_all_values():
+    async with client_of() as client:
+        with replaced("GAPLESS_INDEXES_LEVEL", 99):
+            await client.create_index("by_a", fields=["a"])
+            await store(client, {"1": {"a": 1, "b": 1}, "2": {"a": []}})
+        await client.create_index("by_b", fields=["b"])
+        query = client.query({"a": {"$ne": None}}, order_by="-a")
+        assert await keys_of(query) == [b"1", b"2"]
+        with pytest.warns(UserWarning, match="Rebuild the index"):
+            assert await query.count() == 2
+
+
+@virtual_time
+async def test_a_collection_counts_an_optional_float():
+    class Film(BaseModel):
+        __indexes__ = (Index("by_score", "score"),)
+
+        score: float | None = None
+
+    async with client_of() as client:
+        films = client.collection(Film, prefix="f/", key_type=int)
+        await films.ensure_indexes()
+        await films.batch([Set(0, Film()), Set(1, Film(score=0.5)), Set(2, Film(score=-1.5))])
+        query = films.query({"score": {"$ne": None}}, order_by="-score")
+        assert (await query.count(), await keys_of(query)) == (2, [1, 2])
+
+
 class Reading(BaseModel):
     __indexes__ = (Index("by_value", "value"),)
 
@@ -96,8 +152,9 @@ async def test_a_collection_counts_the_untyped_values_that_it_lists():
         await readings.batch([Set(0, Reading()), Set(1, Reading(value=3)), Set(2, Reading(value=4, sensor=2))])
         query = partial(readings.query, {"value": {"$ne": None}, "sensor": 1})
         assert await keys_of(query(order_by="-value")) == [1]
+        await readings.set(3, Reading(value=[]))
         with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
-            assert await query(order_by="-value").count() == 1
+            assert await query(order_by="-value").count() == 2
         with pytest.raises(InvalidRequest, match="no index serves the filter"):
             await query(order_by="value").count()
 

@@ -26,6 +26,8 @@ def fill(records):
     records.create_index("email", prefix="member/", fields=["email"], unique=True)
     accounts = [f"account/{{{shard}}}/{number}" for shard in "abc" for number in range(2)]
     records.batch([Set(key, {"owner": "ann"}) for key in accounts], raise_on_error=True)
+    for number, state in enumerate(("done", [], None)):
+        records.set(f"job/old/{number}", {"state": state})
 
 
 def count_accounts(prefixes, txn):
@@ -57,6 +59,13 @@ def insert_twice(records):
     return len(list(records.scan(prefix=f"welcome/{email}/")))
 
 
+def not_null(records):
+    """An index of 0.5.0 has not been tracked, so a scan must find the empty array."""
+    query = records.query({"state": {"$ne": None}}, prefix="job/old/", order_by="-state")
+    with pytest.warns(UserWarning, match="scans all records"):
+        return query.count(), len(list(query))
+
+
 FEATURES = {
     "one shard": (partial(store_count, "one", ["account/{a}/"]), 2),
     "two shards": (partial(store_count, "two", ["account/{a}/", "account/{b}/"]), 4),
@@ -64,6 +73,7 @@ FEATURES = {
     "read-only": (lambda records: records.transaction(partial(count_accounts, ["account/"])), 6),
     "skip_locked": (claim_twice, (b"job/1", None)),
     "unique insert": (insert_twice, 1),
+    "not null": (not_null, (2, 2)),
 }
 
 

@@ -46,6 +46,8 @@ class NodeMatches(NamedTuple):
     """The most records that a sort had to compare because its index did not order them."""
     absent_sort_fields: int = 0
     """A bit for each field of a sort that none of its records has."""
+    index_has_all_matches: bool = False
+    """A sort by the index of an optional field did not have to scan for matches without an entry."""
 
 
 class Page(NamedTuple):

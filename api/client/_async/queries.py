@@ -28,8 +28,9 @@ Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
 COUNT_SCANS = (
-    "count() scans all records under the prefix, because the index serves only the order of this query. "
-    "Pass allow_scan, or give the first sort field a value or a range in the filter"
+    "count() scans all records under the prefix, because [] and NaN match $ne: null but have no index entry. "
+    "Rebuild the index if no record has such a value. "
+    "Otherwise pass allow_scan, or give the first sort field a value or a range in the filter"
 )
 
 
@@ -93,6 +94,8 @@ class AsyncQuery(AsyncResults[Item]):
         The nodes count them page by page, and send no records, unless a collection must test their objects.
         """
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
+        if self._request.order_by:
+            request.counted_order = self._request.order_by[0]
         try:
             if self._count is not None:
                 return await self._count()

@@ -32,7 +32,8 @@ def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[N
     sorting = spec.result.sorting
     assert sorting is not None
     assert sorting.index is not None, "another sort reads its whole source"
-    return IndexedSort(read=read, groups=groups, spec=spec, sorting=sorting, index=sorting.index).answer()
+    found = yield from IndexedSort(read=read, groups=groups, spec=spec, sorting=sorting, index=sorting.index).answer()
+    return found._replace(index_has_all_matches=sorting.index.has_all_matches)
 
 
 class IndexedSort:
@@ -47,6 +48,7 @@ class IndexedSort:
         self._spec = spec
         self._sorting = sorting
         self._descending = spec.source.descending
+        self._has_remainder = not index.has_all_matches
         self._positions = SortPositions(sorting, index)
         self._nulls = self._positions.ties_of([None])
         self._entry_name = escape(spec.source.index.encode())
@@ -126,7 +128,7 @@ class IndexedSort:
 
     def _add_remainder(self) -> Sliced[bool]:
         start, end = self._sorting.bounds
-        if start >= self._nulls.end:
+        if start >= self._nulls.end or not self._has_remainder:
             return False
         if len(self._sorting.fields) > 1:
             for group in self._groups:  # a scan of several groups would test some records twice

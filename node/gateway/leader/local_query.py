@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.wire.merge import NodeMatches, response_bytes
-from ....api.errors import Overloaded, Reason
+from ....api.errors import InvalidRequest, Overloaded, Reason
 from ....ring.topology import group_of_partition
 from ...reading.aggregates import NodeAggregate, aggregate_in_slices
 from ...reading.assumed_indexes import check_assumed, is_as_assumed, with_public_names
@@ -30,11 +30,14 @@ from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_idle_slice, next_slice
 from ...runtime.slices import with_pauses
 from ...runtime.supervisor import Supervisor
+from ...statemachine.array_fields import ArrayFields
 from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
+from ..queries.planning.field_bounds import WHOLE_RECORD
+from ..queries.planning.index_choice import excludes_null
 from .indexed_sorts import indexed_sort
 from .kept_views import KeptViews
 from .narrowing import narrowed
@@ -107,7 +110,7 @@ class ViewedGroups(Struct, frozen=True):
     """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
 
     `outlines` has the distinct catalogs of the groups, each with one of its groups, and `array_fields` the distinct
-    results of `ArrayFields.known`. `nested` has those of `ArrayFields.nested`.
+    results of `ArrayFields.known`. `nested` and `gapless` have those of the attributes with these names.
     """
 
     selected: SelectedGroups
@@ -116,6 +119,7 @@ class ViewedGroups(Struct, frozen=True):
     outlines: Mapping[Outline | None, int]
     array_fields: Collection[frozenset[int] | None]
     nested: Collection[frozenset[int] | None]
+    gapless: Collection[frozenset[int] | None]
 
 
 class LocalQueries:
@@ -292,14 +296,16 @@ class LocalQueries:
         outlines: dict[Outline | None, int] = {}
         array_fields = set()
         nested = set()
+        gapless = set()
         for group in groups:
-            outline, known, nested_ids = self._indexes_of(group)
+            outline, arrays = self._indexes_of(group)
             outlines[outline] = group
-            array_fields.add(known)
-            nested.add(nested_ids)
+            array_fields.add(arrays.known if arrays else None)
+            nested.add(arrays.nested if arrays else None)
+            gapless.add(arrays.gapless if arrays else None)
         times = self._groups.read_times(groups)
         return ViewedGroups(
-            selected, {group: records[group] for group in groups}, times, outlines, array_fields, nested
+            selected, {group: records[group] for group in groups}, times, outlines, array_fields, nested, gapless
         )
 
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
@@ -351,6 +357,7 @@ class LocalQueries:
             if groups:
                 if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
                     spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
+                spec = checked_for_gaps(spec, viewed)
                 spec = covered_count(spec, viewed)
                 pause: Callable[[], Awaitable[None]]
                 is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
@@ -389,16 +396,15 @@ class LocalQueries:
         ):
             await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
-    def _indexes_of(self, group: int) -> tuple[Outline | None, frozenset[int] | None, frozenset[int] | None]:
-        """The outline, array fields and nested indexes. None if unreadable, which only an index query must report."""
+    def _indexes_of(self, group: int) -> tuple[Outline, ArrayFields] | tuple[None, None]:
+        """None if the catalog is unreadable, which only an index query must report."""
         machine = self._groups.state_machine(group)
         if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
-            return None, None, None
-        arrays = machine.indexes.array_fields
+            return None, None
         try:
-            return machine.indexes.outline(self._replica_set.engine), arrays.known, arrays.nested
+            return machine.indexes.outline(self._replica_set.engine), machine.indexes.array_fields
         except Damaged:
-            return None, None, None
+            return None, None
 
 
 def reusable_bytes(answer: NodeAnswer) -> int | None:
@@ -411,6 +417,21 @@ def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> N
     for outline, group in viewed.outlines.items():
         if outline is None or not is_as_assumed(outline, spec):
             check_assumed(view, group, spec)
+
+
+def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Lets a sort skip its scan if `$ne: null` proves an entry. Raises InvalidRequest if a count lacks that proof."""
+    sorting = spec.result.sorting
+    if sorting is None and not spec.test.needs_gapless_index:
+        return spec
+    index_id = spec.source.declared.get(spec.source.index)
+    is_gapless = all(ids is not None and index_id in ids for ids in viewed.gapless)
+    if spec.test.needs_gapless_index and not is_gapless:
+        raise InvalidRequest(Reason.INDEX_NEEDED, "the index may lack records that match $ne: null: pass allow_scan")
+    if not is_gapless or sorting is None or sorting.index is None or spec.test.filter is None:
+        return spec
+    has_all_matches = excludes_null(sorting.fields[0], WHOLE_RECORD.within(spec.test.filter.root))
+    return spec.with_result(sorting=replace(sorting, index=replace(sorting.index, has_all_matches=has_all_matches)))
 
 
 def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:

@@ -241,6 +241,7 @@ class LeaderService:
             sort_work=answer.sort_work,
             sort_ties=answer.sort_ties,
             absent_sort_fields=answer.absent_sort_fields,
+            index_has_all_matches=answer.index_has_all_matches,
         )
         for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
@@ -299,6 +300,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
             once=request.once,
             once_last=request.once_last,
             is_covered=request.is_covered,
+            needs_gapless_index=request.needs_gapless_index,
             filter=parse_filter(request.filter) if request.filter else None,
             key_prefixes=tuple(request.key_prefixes),
         ),

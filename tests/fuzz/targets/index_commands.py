@@ -32,9 +32,9 @@ def command(choices: Choices, group: Group) -> bytes:
     stamp, kind = group.state_machine.state.catalog_stamp, choices.byte() % 6
     if kind == 0:
         drawn = catalog(choices)
-        return encode_index_command(
-            IndexCommand(catalog=drawn, begins_survey=drawn.version > 1, begins_nesting_survey=drawn.version > 2)
-        )
+        command = IndexCommand(catalog=drawn, begins_survey=drawn.version > 1)
+        command.begins_nesting_survey = command.tracks_gaps = drawn.version > 2
+        return encode_index_command(command)
     if kind == 1:
         return encode_index_command(choices.message(IndexCommand))
     if kind == 2 and (index := load_copy(group.rows, GROUP).unfinished) is not None:

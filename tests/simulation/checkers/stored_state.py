@@ -1,11 +1,15 @@
 """Checks the stored state when no operation is in progress: within each engine, and between the replicas of a group."""
 
+import json
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
+from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_values import split_fields
+from ringhold.api._internal.values.paths import path_text
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.statemachine.catalog import load_copy
+from ringhold.node.gateway.queries.planning.index_choice import own_path
+from ringhold.node.statemachine.catalog import READY, load_copy
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
 from ringhold.node.statemachine.encoding import (
@@ -127,6 +131,26 @@ def check_array_fields(engine: Engine, group: int) -> list[str]:
     return problems
 
 
+def check_gaps(engine: Engine, group: int) -> list[str]:
+    """The records that a query for `$ne: null` would miss, because their index counts as gapless."""
+    gapless = load_state(engine, group).gapless_indexes
+    if not gapless:
+        return []
+    outline = load_copy(engine, group).outline
+    entries = derived_entries(engine, group)
+    records = stored_records(engine, group)
+    problems = []
+    for index in outline.definitions_in((READY,)):
+        if outline.ready_ids[index.stored_name] not in gapless:
+            continue
+        not_null = parse_filter(json.dumps({path_text(own_path(index.fields[0])): {"$ne": None}}))
+        for key, record in records.items():
+            is_lacking = key.startswith(index.prefix) and index.stored_name not in dict(entries[key])
+            if is_lacking and all(each is None or each.matches(record.value) for each in (not_null, index.filter)):
+                problems.append(f"group {group}: {key!r} is a gap in {index.name!r}, which is not noted")
+    return problems
+
+
 def check_group(engine: Engine, group: int) -> list[str]:
     """The contradictions within one replica."""
     derived = derived_entries(engine, group)
@@ -150,6 +174,7 @@ def check_group(engine: Engine, group: int) -> list[str]:
     return [
         *check_outcomes(engine, group),
         *check_array_fields(engine, group),
+        *check_gaps(engine, group),
         *(f"group {group}: the index entry {entry!r} has no record" for entry in sorted(entries - expected)),
         *(f"group {group}: the index entry {entry!r} is missing" for entry in sorted(expected - entries)),
         *check_counters(group, state, counted),

@@ -197,6 +197,8 @@ def needed_level(group: int, command: bytes) -> int:
     if command.startswith(INDEX_COMMAND):
         logged = parse_index_command(command)
         entries = logged.catalog.entries
+        if logged.tracks_gaps or logged.step.has_gap:
+            return 6
         if logged.begins_nesting_survey or logged.survey_step.covers_nesting:
             return 5
         if logged.begins_survey or logged.HasField("survey_step") or any(entry.rules == 3 for entry in entries):

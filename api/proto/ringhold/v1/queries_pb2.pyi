@@ -20,7 +20,7 @@ class Criteria(_message.Message):
     def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort", "sorted_limit", "sort_id")
+    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort", "sorted_limit", "sort_id", "counted_order")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class QueryRequest(_message.Message):
     NEVER_SORT_FIELD_NUMBER: _ClassVar[int]
     SORTED_LIMIT_FIELD_NUMBER: _ClassVar[int]
     SORT_ID_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_ORDER_FIELD_NUMBER: _ClassVar[int]
     criteria: Criteria
     order_by: _containers.RepeatedScalarFieldContainer[str]
     limit: int
@@ -61,7 +62,8 @@ class QueryRequest(_message.Message):
     never_sort: bool
     sorted_limit: int
     sort_id: bytes
-    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., with_read_token: bool = ..., own_writes: _Optional[_Iterable[_Union[OwnWrite, _Mapping]]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ..., sorted_limit: _Optional[int] = ..., sort_id: _Optional[bytes] = ...) -> None: ...
+    counted_order: str
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., with_read_token: bool = ..., own_writes: _Optional[_Iterable[_Union[OwnWrite, _Mapping]]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ..., sorted_limit: _Optional[int] = ..., sort_id: _Optional[bytes] = ..., counted_order: _Optional[str] = ...) -> None: ...
 
 class OwnWrite(_message.Message):
     __slots__ = ("key", "value")

@@ -204,6 +204,7 @@ class PageQuestion(Question):
             query.filter = spec.test.filter.text
             query.once_last = spec.test.once_last
             query.is_covered = spec.test.is_covered
+            query.needs_gapless_index = spec.test.needs_gapless_index
             query.merged_fields = spec.source.merged_fields
         if spec.source.outdated_from:
             query.outdated_from = spec.source.outdated_from
@@ -249,6 +250,7 @@ class PageQuestion(Question):
             sent.sort_work,
             sent.sort_ties,
             sent.absent_sort_fields,
+            sent.index_has_all_matches,
         )
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
         answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)

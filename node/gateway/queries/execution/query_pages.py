@@ -156,7 +156,8 @@ class QueryPages:
         if request.shares and cursor.is_backward:
             raise invalid("there are no shares of a previous page: ask without `shares`")
         answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
-        preferences = Preferences(order, cursor.choice, reading, sort_options(request, cursor))
+        counted_order = request.counted_order if request.count_only else ""
+        preferences = Preferences(order, cursor.choice, reading, sort_options(request, cursor), counted_order)
         return await self._planner.run_criteria(
             request.criteria, topology, deadline, user, answer, preferences=preferences
         )

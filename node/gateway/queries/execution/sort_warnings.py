@@ -31,12 +31,13 @@ def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[Node
 
 
 def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
-    """A leader scans only if the index does not fill its page."""
-    examined = sum([each.examined for each in answers if not each.has_more])
+    """A leader scans only if the index does not fill its page, and may lack matches."""
+    examined = sum([each.examined for each in answers if not (each.has_more or each.index_has_all_matches)])
     if not sort.scans_unasked or examined <= QUIET_SCAN_RECORDS_MAX:
         return []
     reason = "because [] and NaN match $ne: null but have no index entry"
-    return [f"{SCANS_AFTER_INDEX}, {reason}. Pass allow_scan, or {range_advice(sort.sorting.fields[0])}"]
+    remedies = "Rebuild the index if no record has such a value. Otherwise pass allow_scan"
+    return [f"{SCANS_AFTER_INDEX}, {reason}. {remedies}, or {range_advice(sort.sorting.fields[0])}"]
 
 
 def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:

@@ -24,7 +24,7 @@ from .....api.limits import Limits, too_large
 from .....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from .....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from .....ring.access import Permissions, Right
-from .....ring.feature_levels import FILTERS_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
+from .....ring.feature_levels import FILTERS_LEVEL, GAPLESS_INDEXES_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
 from .....ring.hashing import partition_of
 from .....ring.topology import Topology, group_of_partition
 from ....reading.queries import RANGES_MAX
@@ -35,7 +35,7 @@ from ....statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec,
 from ....storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import Unserved, needs_index, why_scanned
-from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null
+from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, parse_order
 from .index_unions import branches_of, has_branches, united_part
 from .partitions import Reading, groups_of
 from .plan_cache import FILTER_SHAPES_MAX, is_usual_text, ranked, serves_any_value
@@ -134,6 +134,8 @@ class Preferences(NamedTuple):
     """It has the consistency, which the planner raises if replicas disagree."""
     sort: SortOptions | None = None
     """Without them, the query fails if no index gives the order."""
+    counted_order: str = ""
+    """For a count: the first sort field of the query whose matches it counts."""
 
 
 NO_PREFERENCES = Preferences()
@@ -152,7 +154,7 @@ class CriteriaPlanning:
         preferences: Preferences,
     ) -> None:
         parsed = check_criteria(criteria, topology, limits)
-        order, choice, reading, self._sort = preferences
+        order, choice, reading, self._sort, self._counted_order = preferences
         self._feature_level = topology.feature_level
         has_unions = topology.feature_level >= UNIONS_LEVEL
         may_use_index = self._sort is not None and self._sort.may_use_index
@@ -179,13 +181,35 @@ class CriteriaPlanning:
             wanted, sort = await with_pauses(self._choose_to_sort(self._sort, catalog))
             chosen = self._chosen
         if isinstance(chosen, RingholdError):
-            raise chosen
+            if (counted := self._count_of_not_null(catalog)) is None:
+                raise chosen
+            return counted
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
         if shape is not None and isinstance(chosen, Choice):
             self._remember(shape, chosen, planned, catalog)
         return planned if sort is None else _with_sort(planned, sort)
+
+    def _count_of_not_null(self, catalog: KnownCatalog) -> QueryPlan | None:
+        """Counts `$ne: null` in the index by which the query is listed. Only the leaders know whether that is exact."""
+        wanted = self._wanted
+        order = parse_order([self._counted_order]) if self._counted_order else NO_ORDER
+        # A token shows that another gateway knows the level.
+        if not order.descending or (self._feature_level < GAPLESS_INDEXES_LEVEL and wanted.choice is None):
+            return None
+        if not excludes_null(order.fields[0], wanted.scope.within(wanted.filter.root)):
+            return None
+        covering = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
+        ready = [each for each in covering if each.id not in catalog.failed and each.id not in self._unready]
+        sort = planned_sort(order, SortOptions(), covering, self._limits, None)
+        if isinstance(sort, RingholdError) or (indexed := _by_index(wanted, sort, ready)) is None:
+            return None
+        self._chosen = whole_index = indexed[0]
+        is_settled = self._is_catalog_current or wanted.choice is not None
+        planned = self._plan(wanted, whole_index, catalog, 0 if is_settled else catalog.version + 1)
+        spec = planned.plan.spec.with_test(needs_gapless_index=True)
+        return planned._replace(plan=planned.plan._replace(spec=spec))
 
     def _lookup_shape(self) -> Hashable:
         """What decides the plan of an equality, besides the catalog and permissions. None if its plan is not cached."""

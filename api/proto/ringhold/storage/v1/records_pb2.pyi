@@ -79,7 +79,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -129,6 +129,7 @@ class GroupState(_message.Message):
     ARRAY_FIELDS_FIELD_NUMBER: _ClassVar[int]
     NESTING_SURVEY_FIELD_NUMBER: _ClassVar[int]
     NESTED_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    GAPLESS_INDEXES_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -170,7 +171,8 @@ class GroupState(_message.Message):
     array_fields: _containers.RepeatedScalarFieldContainer[int]
     nesting_survey: GroupState.Survey
     nested_indexes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+    gapless_indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
@@ -627,20 +629,22 @@ class LocalIndex(_message.Message):
     def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ...) -> None: ...
 
 class IndexCommand(_message.Message):
-    __slots__ = ("catalog", "step", "survey_step", "expected_version", "begins_survey", "begins_nesting_survey")
+    __slots__ = ("catalog", "step", "survey_step", "expected_version", "begins_survey", "begins_nesting_survey", "tracks_gaps")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     SURVEY_STEP_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_VERSION_FIELD_NUMBER: _ClassVar[int]
     BEGINS_SURVEY_FIELD_NUMBER: _ClassVar[int]
     BEGINS_NESTING_SURVEY_FIELD_NUMBER: _ClassVar[int]
+    TRACKS_GAPS_FIELD_NUMBER: _ClassVar[int]
     catalog: Catalog
     step: IndexStep
     survey_step: SurveyStep
     expected_version: int
     begins_survey: bool
     begins_nesting_survey: bool
-    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ...) -> None: ...
+    tracks_gaps: bool
+    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ..., tracks_gaps: bool = ...) -> None: ...
 
 class SurveyStep(_message.Message):
     __slots__ = ("start", "next", "array_fields", "covers_nesting", "nested_indexes")
@@ -657,7 +661,7 @@ class SurveyStep(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., covers_nesting: bool = ..., nested_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class IndexStep(_message.Message):
-    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out")
+    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out", "has_gap")
     STAMP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -666,6 +670,7 @@ class IndexStep(_message.Message):
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     RECORDS_WITHOUT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
+    HAS_GAP_FIELD_NUMBER: _ClassVar[int]
     stamp: int
     id: int
     start: bytes
@@ -674,7 +679,8 @@ class IndexStep(_message.Message):
     records: _containers.RepeatedCompositeFieldContainer[StepRecord]
     records_without_entries: int
     records_filtered_out: int
-    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ...) -> None: ...
+    has_gap: bool
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., has_gap: bool = ...) -> None: ...
 
 class StepRecord(_message.Message):
     __slots__ = ("key", "version", "entries", "problem", "other_key")
