@@ -739,7 +739,7 @@ class DocumentClient(WorkloadClient):
         page = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, accept))
         if not isinstance(page, RingholdError):
             return page
-        may_lack_index = request.page_token or request.order_by
+        may_lack_index = request.page_token or request.order_by or request.counted_order
         if not (may_lack_index and page.reason in ("BAD_PAGE_TOKEN", "INDEX_NEEDED", "INDEX_NOT_READY")):
             self._check_failure(page, Incomplete)
         return None
@@ -762,19 +762,25 @@ class DocumentClient(WorkloadClient):
         query = PlannedQuery(wanted, b"order/", None, str(rng.choice(self._tags)) if rng.random() < 0.7 else None)
         await self._count(query)
         if query.hash_tag is None:  # an index may cover this filter
-            await self._count(query._replace(filter={next(iter(wanted)): rng.choice(TEXTS)}))
+            path = next(iter(wanted))
+            await self._count(query._replace(filter={path: rng.choice(TEXTS)}))
+            not_null = query._replace(filter=wanted | {path: {"$ne": None}})
+            await self._count(not_null)  # always a scan
+            await self._count(not_null, counted_order=f"-{path}")
 
-    async def _count(self, query: PlannedQuery) -> None:
+    async def _count(self, query: PlannedQuery, counted_order: str = "") -> None:
         """Between its pages it moves matches."""
         rng, began, count = self._rng, self._now, 0
         request = query.pages(1, explain=False).request
         request.count_only = True
+        request.counted_order = counted_order
+        request.criteria.allow_scan = not counted_order
         while (page := await self._criteria_page(request, lambda response, _=(): response)) is not None:
             count += page.count
             certain, possible = query.matching_keys(self._ledger, began)
             request.page_token = page.next_page_token
             if not request.page_token:
-                self._trace.count("counted by criteria", count)
+                self._trace.count("counted in a gapless index" if counted_order else "counted by criteria", count)
                 if not len(certain) <= count <= len(possible):
                     self._report(query, [f"it counts {count}, not {len(certain)} to {len(possible)}"])
                 return
