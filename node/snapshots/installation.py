@@ -1,6 +1,5 @@
 """What a target knows of the snapshots that it receives, and how far they are. Pure."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from math import exp, inf
@@ -187,8 +186,10 @@ class SnapshotNeed:
     retry_at: float = -inf
     has_table_failed: bool = False
     """Further installations then ask for rows."""
-    unsafe_sources: Sequence[str] = ()
+    unsafe_sources: set[str] = field(default_factory=set)
     """From the replica's record, which forgets them after one snapshot although the replica may need another."""
+    other_source: str = ""
+    """The voter that was last asked instead of an unsafe leader."""
     is_met: bool = False
     """An installation has completed, and no snapshot was offered since."""
 

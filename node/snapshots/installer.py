@@ -187,8 +187,10 @@ class SnapshotInstaller:
             return  # the replica may have caught up, and under writes any snapshot would still seem newer
         if (replica_id := self._replica_set.replica_id(group)) is not None:
             need = self._needs[group]
-            need.unsafe_sources = tuple(self._replica_set.records[group].unsafe_sources) or need.unsafe_sources
-            self.counts.running[group] = Installation(group, self._choose_source(group), replica_id, is_repair_only)
+            need.unsafe_sources.update(self._replica_set.records[group].unsafe_sources)
+            source = self._choose_source(group)
+            need.other_source = "" if source == need.source else source
+            self.counts.running[group] = Installation(group, source, replica_id, is_repair_only)
             try:
                 await self._install(self.counts.running[group])
             finally:
@@ -245,7 +247,10 @@ class SnapshotInstaller:
 
     def _note_abort(self, installation: Installation, reason: Exception) -> None:
         group, need = installation.group, self._needs[installation.group]
-        is_busy = isinstance(reason, SnapshotRefused) and reason.refusal is SnapshotRefusal.BUSY
+        refusal = reason.refusal if isinstance(reason, SnapshotRefused) else None
+        if need.other_source and refusal is SnapshotRefusal.NO_HEALTHY_REPLICA:
+            need.unsafe_sources.add(need.other_source)  # it has no good records left to wait for
+        is_busy = refusal is SnapshotRefusal.BUSY
         if not (is_busy and installation.is_repair_only):  # such a move merely keeps waiting
             self.counts.aborted += 1
         need.obstacle = Obstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))

@@ -19,7 +19,7 @@ OUTRUN_REMEDY = "write less for a while, or give its source and target more band
 
 def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
     """`running` is the installation that has begun to write, if there is one."""
-    copy = CopyState(group=group, source_id=need.source, attempts=need.attempts)
+    copy = CopyState(group=group, source_id=need.other_source or need.source, attempts=need.attempts)
     idle_s = now - need.progress_at
     is_repeating = need.attempts >= STALLED_ATTEMPTS
     copy.is_stalled = idle_s >= STALLED_S or is_repeating

@@ -216,7 +216,9 @@ class SnapshotSource:
         for earlier in list(self._copies.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
                 self._close(earlier, "the target has started another transfer")
-        if self._is_closed or not self._replica_set.is_healthy(group):
+        if self._is_closed:
+            raise SnapshotRefused(SnapshotRefusal.BUSY, "this node is stopping")
+        if not self._replica_set.is_healthy(group):
             raise SnapshotRefused(
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
             )

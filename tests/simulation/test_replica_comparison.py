@@ -223,6 +223,7 @@ async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(return
         rebuilt.boot()
         await eventually(lambda: wrong.node.groups.is_leader(GROUP))
         await pass_time(2)
+        assert [copy.source_id for copy in rebuilt.node.snapshots.installer.copies()] == [good.node_id]
         if returns:
             good.boot()
         else:
@@ -231,6 +232,29 @@ async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(return
             await wrong.node.rebalancing.admin_commands.execute(removal, soon(wrong.node))
         assert await wrong_keys_once_rebuilt(rebuilt) == ([] if returns else [KEYS[4]])
         await put(wrong.node, KEYS[0])
+
+
+@virtual_time
+async def test_a_rebuild_does_not_wait_for_a_node_that_has_lost_its_good_replica():
+    async with filled() as (_, machines):
+        leader, good, rebuilt = machines
+        await make_minorities(machines, rebuilt, leader)
+        own = Difference(GROUP, KEYS[0], KEYS[0], (rebuilt.node_id,), is_minority=True)
+        assert await rebuilt.node.scrubber.comparison.rebuild(own) == REBUILDING
+        await end_tasks(good.node.snapshots._installer_tasks)  # so that it can't recover first
+        good.node.replication.replica_set.mark_damaged(GROUP, "a bad sector")
+        assert await wrong_keys_once_rebuilt(rebuilt) == [KEYS[4]]
+
+
+@virtual_time
+async def test_a_rebuild_waits_for_a_good_node_that_is_stopping():
+    async with filled() as (_, machines):
+        leader, good, rebuilt = machines
+        await make_minorities(machines, rebuilt, leader)
+        await good.node.snapshots.stop()
+        assert await rebuild(rebuilt) == [REBUILDING]
+        await eventually(lambda: rebuilt.node.snapshots.installer.counts.aborted >= 3)
+        assert not rebuilt.node.snapshots.installer.counts.completed
 
 
 @virtual_time

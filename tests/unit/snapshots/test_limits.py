@@ -164,7 +164,7 @@ async def test_only_a_healthy_replica_is_sent() -> None:
         nodes["n2"].replication.replica_set.mark_damaged(1, "for the test")
         assert await refusal_of(request_snapshot(nodes["n2"].source)) is SnapshotRefusal.NO_HEALTHY_REPLICA
         sender.close()
-        assert await refusal_of(request_snapshot(sender)) is SnapshotRefusal.NO_HEALTHY_REPLICA
+        assert await refusal_of(request_snapshot(sender)) is SnapshotRefusal.BUSY
         await eventually(lambda: True)
 
 
