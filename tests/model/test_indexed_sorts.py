@@ -142,6 +142,7 @@ class Reading(BaseModel):
 
     value: Any = None
     sensor: int = 1
+    is_valid: bool = True
 
 
 @virtual_time
@@ -152,6 +153,8 @@ async def test_a_collection_counts_the_untyped_values_that_it_lists():
         await readings.batch([Set(0, Reading()), Set(1, Reading(value=3)), Set(2, Reading(value=4, sensor=2))])
         query = partial(readings.query, {"value": {"$ne": None}, "sensor": 1})
         assert await keys_of(query(order_by="-value")) == [1]
+        with pytest.warns(UserWarning, match="a range in the filter$"):  # no rebuild would avoid this scan
+            assert await readings.query({"value": {"$ne": None}, "is_valid": True}, order_by="-value").count() == 2
         await readings.set(3, Reading(value=[]))
         with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
             assert await query(order_by="-value").count() == 2

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
+from ....ring.feature_levels import GAPLESS_INDEXES_LEVEL
 from ..._internal.arguments import Duration, check_bool
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason
@@ -30,9 +31,9 @@ Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Any]
 
 COUNT_SCANS = (
     "count() scans all records under the prefix, because [] and NaN match $ne: null but have no index entry. "
-    "Rebuild the index if no record has such a value. "
-    "Otherwise pass allow_scan, or give the first sort field a value or a range in the filter"
+    "Pass allow_scan, or give the first sort field a value or a range in the filter"
 )
+REBUILD_ADVICE = "Rebuild the index instead if no record has such a value"
 
 
 class Query(Results[Item]):
@@ -104,7 +105,10 @@ class Query(Results[Item]):
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not self._is_served_in_order():
                 raise
-        warn_program(COUNT_SCANS)
+        feature_level = self._diagnostics.sender.core.routing.feature_level
+        # A collection's own count names no order, so it scans even if the index has no gaps.
+        rebuild_helps = self._count is None and feature_level >= GAPLESS_INDEXES_LEVEL
+        warn_program(f"{COUNT_SCANS}. {REBUILD_ADVICE}" if rebuild_helps else COUNT_SCANS)
         if self._anew is not None:
             return self._anew(allow_scan=True, order_by=None, page_token=None).count()
         request.criteria.allow_scan = True
