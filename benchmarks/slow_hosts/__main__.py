@@ -32,7 +32,8 @@ from .cluster import SlowCluster, slow_cluster
 STEPS = ("rest", "join", "decommission", "restart", "build", "scrub", "backup", "overload")
 PARTITIONS = 32
 LOAD_SHARE = 0.6
-OVERLOAD_FACTOR = 4.0
+OVERLOAD_FACTOR = 8.0
+"""Larger batches let the nodes complete two to three times the writes of the measured capacity."""
 WRITES_SHARE = 0.4
 QUERIES_SHARE_OF_READS = 1 / 6
 WARM_UP_S = 3.0
