@@ -32,7 +32,8 @@ def scrub_nodes(
     """Check stored data, repair damage and compare replicas.
 
     Damaged data is repaired in place or rebuilt from other replicas. Differences between replicas are only reported.
-    The exit code is 1 if either was found, and 4 if comparisons have failed for over a day. Ctrl-C stops the scrub.
+    The exit code is 1 if either was found, and 4 if a node is unavailable or comparisons have failed for over a day.
+    Ctrl-C stops the scrub.
     """
     from ..scrubbing import scrub_node, scrub_view
 
