@@ -13,6 +13,7 @@ from datetime import timedelta
 from functools import partial
 from itertools import count
 from pathlib import Path
+from urllib.error import HTTPError
 from uuid import uuid4
 
 import boto3
@@ -49,8 +50,12 @@ def minio(minio_folder):
 
     def is_ready():
         assert server.poll() is None
-        with suppress(OSError), opener.open(f"{url}/minio/health/cluster", timeout=2):
-            return True
+        with suppress(OSError):
+            try:
+                with opener.open(f"{url}/minio/health/cluster", timeout=2):
+                    return True
+            except HTTPError as error:
+                error.close()
         return False
 
     with subprocess.Popen(command, env={"PATH": os.environ["PATH"], "HOME": str(minio_folder), **settings}) as server:

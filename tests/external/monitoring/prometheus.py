@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, build_opener
 
@@ -21,8 +22,12 @@ class Prometheus:
 
     def get(self, path: str, **parameters: str):
         url = f"http://{self.address}/api/v1/{path}?{urlencode(parameters)}"
-        with build_opener(ProxyHandler({})).open(url, timeout=30) as answer:
-            return json.load(answer)["data"]
+        try:
+            with build_opener(ProxyHandler({})).open(url, timeout=30) as answer:
+                return json.load(answer)["data"]
+        except HTTPError as error:
+            error.close()
+            raise
 
     def values(self, query: str) -> list[float]:
         return [float(each["value"][1]) for each in self.get("query", query=query)["result"]]
