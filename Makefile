@@ -330,6 +330,9 @@ fuzz: .venv/fuzz/ready ## Look for input that no decoder handles, a minute each 
 	$(call reinstall,fuzz)
 	cd tests && ../.venv/fuzz/bin/python -m fuzz $(if $(DOSE),--only-findings) $(FUZZ)
 
+# Atheris has no wheel for the newest Python.
+.venv/fuzz/ready: ENVIRONMENT_PYTHON = $(or $(OLD_PYTHON),$(INTERPRETER))
+
 .PHONY: scenarios
 scenarios: installed ## Renew the expected output of the Raft scenarios; git diff then shows what has changed.
 	$(PYTEST) --rewrite-scenarios tests/unit/raft/test_scenarios.py
