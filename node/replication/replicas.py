@@ -6,7 +6,7 @@ another id. A destroyed replica leaves a tombstone, so that its id is never used
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from math import inf
 from typing import TypeAlias
 
@@ -183,13 +183,13 @@ class ReplicaSet:
 
     # Damaged rows and snapshots
 
-    def mark_damaged(self, group: int, reason: str, unsafe_sources: Sequence[str] = ()) -> None:
+    def mark_damaged(self, group: int, reason: str) -> None:
         """Stop using the rows of a replica. It keeps its log and vote, and waits for a snapshot."""
         if self.records[group].status == HEALTHY:
-            self._mark_unusable(group, reason, installing=False, unsafe_sources=unsafe_sources)
+            self._mark_unusable(group, reason, installing=False)
             self._report("replica_damaged", group=group, reason=reason)
 
-    def rebuild_from_peers(self, group: int, reason: str, unsafe_sources: Sequence[str] = ()) -> bool:
+    def rebuild_from_peers(self, group: int, reason: str) -> bool:
         """Stop using the rows of a group, because one is damaged, and wait for a snapshot from another replica.
 
         Returns False and changes nothing if this is the sole voter: there is no other copy, and most rows are good.
@@ -198,8 +198,22 @@ class ReplicaSet:
         if replica is not None and replica.is_sole_voter:
             return False
         if replica is not None:
-            self.mark_damaged(group, reason, unsafe_sources)
+            self.mark_damaged(group, reason)
         return True
+
+    def set_unsafe_sources(self, group: int, node_ids: set[str]) -> None:
+        """Store the nodes whose records are wrong, so that the replica takes its snapshots from others.
+
+        Only a healthy replica can compare records, so any other keeps the nodes that it has.
+        """
+        if not self.is_healthy(group):
+            return
+        record = self.records[group]
+        if node_ids != set(record.unsafe_sources):
+            record.unsafe_sources[:] = sorted(node_ids)
+            batch = WriteBatch()
+            put_replica_record(batch, group, record)
+            self._engine.write(batch)
 
     def stop_serving(self, group: int, reason: str) -> None:
         """Stop applying and serving the log of a replica, because this version can't read it.
@@ -260,13 +274,12 @@ class ReplicaSet:
         if self.records[group].status != INSTALLING:
             self._mark_unusable(group, "a snapshot is being installed", installing=True)
 
-    def _mark_unusable(self, group: int, reason: str, *, installing: bool, unsafe_sources: Sequence[str] = ()) -> None:
+    def _mark_unusable(self, group: int, reason: str, *, installing: bool) -> None:
         replica = self.replicas[group]
         self._applier.state_machines.pop(group, None)
         before = position_of(replica) if replica.is_healthy else self.records[group].last_valid_state
         ready = replica.invalidate_rows()
         record = unusable_replica_record(self.records[group], before, reason, installing=installing)
-        record.unsafe_sources.extend(unsafe_sources)
         self._write_record(group, record)
         self._write_loop.carry_out(replica, ready)
 
@@ -288,7 +301,8 @@ class ReplicaSet:
         state_machine = self._make_state_machine(group, GroupState.FromString(state.SerializeToString()))
         batch = WriteBatch()
         delete_entries(batch, group, replica.conflicting_entries(state.applied_index, state.applied_term))
-        record = ReplicaRecord(status=HEALTHY, replica_id=replica.replica_id)
+        unsafe_sources = self.records[group].unsafe_sources
+        record = ReplicaRecord(status=HEALTHY, replica_id=replica.replica_id, unsafe_sources=unsafe_sources)
         put_replica_record(batch, group, record)
         batch.put(keyspace.state_key(group), add_checksum(state.SerializeToString()))
         batch.delete(keyspace.SWEEP_KEY)  # the state may be the same as that of the old rows

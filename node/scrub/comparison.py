@@ -186,10 +186,11 @@ class ReplicaComparison:
     async def rebuild(self, difference: Difference) -> str:
         """Rebuild the local replica if it is a suspect, and if a peer is safe to copy. Returns what was done."""
         group = difference.group
+        first = single_record(group, difference.first_key)
         # Of two nodes that do this at once, at least one gets no answer. So the last copy is never given up.
         self.digests.withheld.add(group)
         try:
-            compared = await self._compare_with_all(group, first_record(difference), frozenset(self.peers(group)))
+            compared = await self._compare_with_all(group, first, frozenset(self.peers(group)))
         except NotCompared as reason:
             return f"kept: {reason}"
         finally:
@@ -201,8 +202,9 @@ class ReplicaComparison:
         if not safe:
             return "kept: every other replica has wrong records too"
         # Any peer may lead by the time that a snapshot begins, so the installer chooses the source.
-        unsafe = sorted(compared.answered - safe)
-        if not self._replica_set.rebuild_from_peers(group, REBUILD_REASON, unsafe):
+        self._replica_set.set_unsafe_sources(group, set(compared.answered - safe))
+        self._has_differences.set()
+        if not self._replica_set.rebuild_from_peers(group, REBUILD_REASON):
             return "kept: there is no other copy"
         return "rebuilding from another replica"
 
@@ -215,9 +217,11 @@ class ReplicaComparison:
             self._has_differences.set()
 
     async def run(self) -> None:
-        """Check the tracked differences periodically, until cancelled."""
+        """Check the tracked differences and the unsafe sources periodically, until cancelled."""
         while True:
-            await self._has_differences.wait()
+            if not self.differences and not self._groups_with_unsafe_sources():
+                self._has_differences.clear()
+                await self._has_differences.wait()
             await self._clock.sleep(RECHECK_S)
             for difference in self.differences:
                 with suppress(NotCompared):  # it stays until all voters have answered
@@ -225,15 +229,26 @@ class ReplicaComparison:
                     self.differences = [each for each in self.differences if each is not difference]
                     if current is not None:
                         self.track(current)
-            if not self.differences:
-                self._has_differences.clear()
+            for group in self._groups_with_unsafe_sources():
+                with suppress(NotCompared):  # they stay until all voters have answered
+                    await self._recheck_unsafe_sources(group)
+
+    def _groups_with_unsafe_sources(self) -> list[int]:
+        return [group for group, record in self._replica_set.records.items() if record.unsafe_sources]
+
+    async def _recheck_unsafe_sources(self, group: int) -> None:
+        """Keep those that a voter still reports. The reply for any key lists the minorities of the partition."""
+        compared = await self._compare_with_all(group, single_record(group, b""), frozenset(self.peers(group)))
+        suspects = {node for each in self.differences if each.group == group for node in each.nodes}
+        unsafe = set(self._replica_set.records[group].unsafe_sources)
+        self._replica_set.set_unsafe_sources(group, unsafe & (suspects | compared.known_minorities))
 
     async def _recheck(self, difference: Difference) -> Difference | None:
         group = difference.group
         peers = frozenset(self.peers(group))
         if not peers:
             return None
-        first = first_record(difference)
+        first = single_record(group, difference.first_key)
         compared = await self._compare_with_all(group, first, peers)
         if self._suspects(group, compared) == (difference.nodes, difference.is_minority):
             return difference
@@ -241,8 +256,8 @@ class ReplicaComparison:
         return await self.find_difference(group, Bounds(first.start, end))
 
 
-def first_record(difference: Difference) -> Bounds:
-    stored_key = row_key(difference.group, difference.first_key)
+def single_record(group: int, key: bytes) -> Bounds:
+    stored_key = row_key(group, key)
     return Bounds(stored_key, stored_key + b"\x00")
 
 

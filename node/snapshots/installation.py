@@ -186,10 +186,10 @@ class SnapshotNeed:
     retry_at: float = -inf
     has_table_failed: bool = False
     """Further installations then ask for rows."""
-    unsafe_sources: set[str] = field(default_factory=set)
-    """From the replica's record, which forgets them after one snapshot although the replica may need another."""
     other_source: str = ""
     """The voter that was last asked instead of an unsafe leader."""
+    lost_sources: set[str] = field(default_factory=set)
+    """Such voters that had no healthy replica, and so have no good records to wait for."""
     is_met: bool = False
     """An installation has completed, and no snapshot was offered since."""
 

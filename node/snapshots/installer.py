@@ -187,7 +187,6 @@ class SnapshotInstaller:
             return  # the replica may have caught up, and under writes any snapshot would still seem newer
         if (replica_id := self._replica_set.replica_id(group)) is not None:
             need = self._needs[group]
-            need.unsafe_sources.update(self._replica_set.records[group].unsafe_sources)
             source = self._choose_source(group)
             need.other_source = "" if source == need.source else source
             self.counts.running[group] = Installation(group, source, replica_id, is_repair_only)
@@ -203,10 +202,11 @@ class SnapshotInstaller:
         cluster gives up its replica.
         """
         need = self._needs[group]
-        if need.source not in need.unsafe_sources:
+        unsafe = need.lost_sources.union(self._replica_set.records[group].unsafe_sources)
+        if need.source not in unsafe:
             return need.source
         replica = self._replica_set.replicas[group]
-        safe = sorted(set(replica.configuration.voting_nodes) - {replica.node_id, *need.unsafe_sources})
+        safe = sorted(set(replica.configuration.voting_nodes) - {replica.node_id, *unsafe})
         alive = [node for node in safe if replica.support.is_alive(node, self._clock.now())]
         assigned = [node for node in safe if node in self._targets_of(group)]
         return min(alive or assigned, key=lambda node: node not in assigned, default=need.source)
@@ -249,7 +249,7 @@ class SnapshotInstaller:
         group, need = installation.group, self._needs[installation.group]
         refusal = reason.refusal if isinstance(reason, SnapshotRefused) else None
         if need.other_source and refusal is SnapshotRefusal.NO_HEALTHY_REPLICA:
-            need.unsafe_sources.add(need.other_source)  # it has no good records left to wait for
+            need.lost_sources.add(need.other_source)
         is_busy = refusal is SnapshotRefusal.BUSY
         if not (is_busy and installation.is_repair_only):  # such a move merely keeps waiting
             self.counts.aborted += 1

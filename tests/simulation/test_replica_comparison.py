@@ -22,6 +22,7 @@ from ringhold.node.scrub import comparison, digests, group_checks
 from ringhold.node.scrub.differences import Difference
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.replica_records import load_replica_records
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -205,6 +206,36 @@ async def test_a_rebuild_does_not_copy_a_leader_in_another_minority():
         rebuilt.node.replication.replica_set.mark_damaged(GROUP, "one snapshot was not enough")
         assert await wrong_keys_once_rebuilt(rebuilt) == []
         assert installer.counts.completed == 2
+
+
+async def restart(machine):
+    await machine.engine.sync()
+    machine.crash(0.0, silently=False)
+    machine.boot()
+    await eventually(lambda: machine.is_ready)
+
+
+@virtual_time
+async def test_a_rebuilt_replica_avoids_a_wrong_leader_until_that_is_corrected():
+    """Also across restarts, and if only its peers have found the leader's wrong record."""
+    async with filled() as (_, machines):
+        leader, good, rebuilt = machines
+        alter(leader, KEYS[4])
+        assert await findings(leader, good)
+        alter(rebuilt, KEYS[0])
+        own = Difference(GROUP, KEYS[0], KEYS[0], (rebuilt.node_id,), is_minority=True)
+        assert await rebuilt.node.scrubber.comparison.rebuild(own) == REBUILDING
+        assert await wrong_keys_once_rebuilt(rebuilt) == []
+        await pass_time(2)
+        await restart(rebuilt)
+        rebuilt.node.replication.replica_set.mark_damaged(GROUP, "one snapshot was not enough")
+        assert await wrong_keys_once_rebuilt(rebuilt) == []
+
+        await remove(leader.node, KEYS[4])
+        await eventually(lambda: not load_replica_records(rebuilt.engine)[GROUP].unsafe_sources)
+        good.crash(0.0, silently=False)
+        rebuilt.node.replication.replica_set.mark_damaged(GROUP, "a bad sector")
+        await eventually(lambda: rebuilt.node.replication.replica_set.is_healthy(GROUP))
 
 
 @pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
