@@ -7,6 +7,7 @@ from operator import and_
 from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, SCANS_AFTER_INDEX, notation_advice
 from .....api._internal.wire.merge import NodeMatches
 from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from .....ring.feature_levels import GAPLESS_INDEXES_LEVEL
 from ....statemachine.query_spec import Sorting
 from ...leader.sorting import share_of_limits
 from ..planning.index_advice import range_advice
@@ -36,7 +37,8 @@ def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[st
     if not sort.scans_unasked or examined <= QUIET_SCAN_RECORDS_MAX:
         return []
     reason = "because [] and NaN match $ne: null but have no index entry"
-    remedies = "Rebuild the index if no record has such a value. Otherwise pass allow_scan"
+    rebuild = f"Rebuild the index at feature level {GAPLESS_INDEXES_LEVEL} or higher if no record has such a value"
+    remedies = f"{rebuild}. Otherwise pass allow_scan"
     return [f"{SCANS_AFTER_INDEX}, {reason}. {remedies}, or {range_advice(sort.sorting.fields[0])}"]
 
 
