@@ -30,7 +30,8 @@ GROUP_DIFFERENCES_MAX = 4
 """After this many, too: finding a range's ends takes dozens of requests, and the remedy is the same."""
 
 DIFFERENCES_MAX = 64
-"""How many differences a node tracks. Further ones appear only in the scrub's output and in the log."""
+"""How many differences a node tracks. Further ones appear only in the scrub's output and in the log, except for the
+first that names a replica as wrong, which a rebuild must not copy."""
 
 RECHECK_S = 5.0
 
@@ -78,7 +79,7 @@ class ReplicaComparison:
         return sorted(others, key=lambda peer: (peer < self._node_id, peer))
 
     def _known_minorities(self, group: int) -> set[str]:
-        return {node for each in self.differences if each.group == group and each.is_minority for node in each.nodes}
+        return {node for each in self.differences if each.group == group for node in each.minority}
 
     async def serve(self, request: Request) -> Reply:
         reply = await self.digests.serve(request)
@@ -210,9 +211,11 @@ class ReplicaComparison:
 
     def track(self, difference: Difference) -> None:
         """Report a difference until `run` finds it gone. It replaces earlier findings of the same records."""
-        others = [each for each in self.differences if not each.overlaps(difference)]
-        in_group = sum(each.group == difference.group for each in others)
-        if len(others) < DIFFERENCES_MAX and in_group < GROUP_DIFFERENCES_MAX:
+        others = [each for each in self.differences if not difference.replaces(each)]
+        in_group = [each for each in others if each.group == difference.group]
+        has_room = len(others) < DIFFERENCES_MAX and len(in_group) < GROUP_DIFFERENCES_MAX
+        named = {node for each in in_group for node in each.minority}
+        if has_room or difference.minority - named:
             self.differences = sorted([*others, difference])
             self._has_differences.set()
 
@@ -226,6 +229,8 @@ class ReplicaComparison:
             for difference in self.differences:
                 with suppress(NotCompared):  # it stays until all voters have answered
                     current = await self._recheck(difference)
+                    if current is difference:  # tracking it again could drop it for lack of room
+                        continue
                     self.differences = [each for each in self.differences if each is not difference]
                     if current is not None:
                         self.track(current)

@@ -22,8 +22,14 @@ class Difference(NamedTuple):
     nodes: tuple[str, ...]
     is_minority: bool
 
-    def overlaps(self, other: "Difference") -> bool:
-        return self.group == other.group and self.first_key <= other.last_key and other.first_key <= self.last_key
+    @property
+    def minority(self) -> set[str]:
+        return set(self.nodes) if self.is_minority else set()
+
+    def replaces(self, other: "Difference") -> bool:
+        """A finding that lacks a node does not clear it: a voter may have been absent, or other keys may differ."""
+        overlaps = self.group == other.group and self.first_key <= other.last_key and other.first_key <= self.last_key
+        return overlaps and self.minority >= other.minority
 
     def report(self, store: TopologyStore) -> ReplicaDifference:
         keys = f"key {format_key(self.first_key)}"

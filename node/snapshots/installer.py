@@ -209,7 +209,8 @@ class SnapshotInstaller:
         safe = sorted(set(replica.configuration.voting_nodes) - {replica.node_id, *unsafe})
         alive = [node for node in safe if replica.support.is_alive(node, self._clock.now())]
         assigned = [node for node in safe if node in self._targets_of(group)]
-        return min(alive or assigned, key=lambda node: node not in assigned, default=need.source)
+        in_turn = sorted(alive or assigned, key=lambda node: node <= need.other_source)  # the last one may lag too
+        return min(in_turn, key=lambda node: node not in assigned, default=need.source)
 
     async def _install(self, installation: Installation) -> None:
         group, need, started_at = installation.group, self._needs[installation.group], self._clock.now()

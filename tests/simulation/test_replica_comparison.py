@@ -238,6 +238,45 @@ async def test_a_rebuilt_replica_avoids_a_wrong_leader_until_that_is_corrected()
         await eventually(lambda: rebuilt.node.replication.replica_set.is_healthy(GROUP))
 
 
+@virtual_time
+async def test_no_finding_and_no_limit_hides_a_wrong_replica(monkeypatch):
+    """A rebuild could copy it."""
+    monkeypatch.setattr(comparison, "DIFFERENCES_MAX", 2)
+    async with filled(1) as (_, (machine,)):
+        compared = machine.node.scrubber.comparison
+        first = Difference(GROUP, KEYS[0], KEYS[4], ("a",), is_minority=True)
+        tie = first._replace(nodes=("a", "b"), is_minority=False)
+        other_node = first._replace(nodes=("b",))
+        other_group = first._replace(group=GROUP + 1)
+        other_keys = first._replace(first_key=KEYS[6], last_key=KEYS[6])
+        for difference in first, first, tie, other_node, other_group, other_keys:
+            compared.track(difference)
+        assert compared.differences == [first, other_node, other_group]
+
+
+@virtual_time
+async def test_rebuilt_replicas_that_lag_do_not_wait_for_each_other(monkeypatch):
+    monkeypatch.setattr("simulation.world.machines.REPLICATION_FACTOR_DEFAULT", 5)
+    async with filled(5) as (_, (leader, *others)):
+        lagging = sorted(others, key=lambda each: each.node_id)[:2]
+        alter(leader, KEYS[4])
+        assert await findings(leader)
+        for machine in lagging:
+            machine.node.replication.replica_set.set_unsafe_sources(GROUP, {leader.node_id})
+            await machine.engine.sync()
+            machine.crash(0.0, silently=False)
+        log = leader.node.replication.replica_set.replicas[GROUP].log
+        missed_index = log.last_index + 1
+        await put(leader.node, b"{p}missed")
+        while log.term(missed_index) is not None:
+            await asyncio.gather(*[put(leader.node, b"{p}filler", bytes(2_000)) for _ in range(10)])
+            await pass_time(1)
+        for machine in lagging:
+            machine.boot()
+        await eventually(lambda: all(each.is_ready and row_of(each, b"{p}missed") for each in lagging))
+        assert [await wrong_keys_once_rebuilt(each) for each in lagging] == [[], []]
+
+
 @pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
 @virtual_time
 async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(returns):
