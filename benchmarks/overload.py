@@ -240,7 +240,8 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
 
 async def measure(cluster: Cluster, token: str, options: argparse.Namespace) -> Runs:
     """Print a line for each run."""
-    runs, numbers = {}, count()
+    runs = {}
+    numbers = count(KEYS)  # lower numbers would rewrite the loaded values, which takes half the time
     addresses = cluster.addresses
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
         for workload in options.workloads:

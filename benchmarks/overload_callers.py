@@ -26,8 +26,9 @@ NOT_OFFERED = "NOT_OFFERED"
 TIMEOUT_S = 10.0
 
 KEYS = 1_000
-VARIANTS = 3
-"""Has no common divisor with KEYS, so that each write of a key replaces all of its index entries."""
+VARIANTS = 31
+"""Has no common divisor with KEYS, so that each write of a key replaces all of its index entries. With few
+variants, a write that follows refused ones would often find its own value."""
 VALUE_BYTES = 2_000
 WRITTEN_PREFIX = b"key:"
 INDEXED_FIELD = "tags"
