@@ -284,7 +284,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--callers", nargs="+", choices=CALLERS, default=list(CALLERS))
     parser.add_argument("--factors", nargs="+", type=float, default=FACTORS, help="multiples of the capacity")
-    parser.add_argument("--seconds", type=float, default=3.0, help="the measured part of each load")
+    parser.add_argument("--seconds", type=float, default=8.0, help="the measured part of each load")
     parser.add_argument("--engine", choices=("sqlite", "rocksdb"), default="sqlite")
     parser.add_argument("--source", type=Path, help="a clone whose code the nodes run")
     return parser.parse_args(arguments)
