@@ -136,13 +136,16 @@ class ReplicaComparison:
             raise NotCompared("another replica is unavailable")
         return compared
 
-    async def find_difference(self, group: int, bounds: Bounds, peer: str | None = None) -> Difference | None:
-        """Read a range again on all voters, to find where `peer` differs. Without one, all voters must answer."""
-        voters = frozenset(self.peers(group))
-        wanted = frozenset([] if peer is None else [peer])
-        peers = (await self._compare(group, bounds, voters)).answered
-        if not peers.issuperset(wanted or voters):
+    async def find_difference(self, group: int, bounds: Bounds, peer: str) -> Difference | None:
+        """Read a range again on all available voters, to find where `peer` differs."""
+        peers = (await self._compare(group, bounds, frozenset(self.peers(group)))).answered
+        if peer not in peers:
             raise NotCompared("another replica is unavailable")
+        return await self._search(group, bounds, peers, frozenset([peer]))
+
+    async def _search(
+        self, group: int, bounds: Bounds, peers: frozenset[str], wanted: frozenset[str]
+    ) -> Difference | None:
         first = await self._bisect(group, bounds, peers, wanted, reverse=False)
         if first is None:
             return None
@@ -210,13 +213,16 @@ class ReplicaComparison:
         return "rebuilding from another replica"
 
     def track(self, difference: Difference) -> None:
-        """Report a difference until `run` finds it gone. It replaces earlier findings of the same records."""
+        """Report a difference until `run` finds it gone. It absorbs earlier findings of the same records."""
         others = [each for each in self.differences if not difference.replaces(each)]
+        merged = [difference, *filter(difference.replaces, self.differences)]
+        first_key = min(each.first_key for each in merged)
+        last_key = max(each.last_key for each in merged)
         in_group = [each for each in others if each.group == difference.group]
         has_room = len(others) < DIFFERENCES_MAX and len(in_group) < GROUP_DIFFERENCES_MAX
         named = {node for each in in_group for node in each.minority}
-        if has_room or difference.minority - named:
-            self.differences = sorted([*others, difference])
+        if has_room or len(merged) > 1 or difference.minority - named:
+            self.differences = sorted([*others, difference._replace(first_key=first_key, last_key=last_key)])
             self._has_differences.set()
 
     async def run(self) -> None:
@@ -258,7 +264,13 @@ class ReplicaComparison:
         if self._suspects(group, compared) == (difference.nodes, difference.is_minority):
             return difference
         end = row_key(group, difference.last_key) + b"\x00"
-        return await self.find_difference(group, Bounds(first.start, end))
+        bounds = Bounds(first.start, end)
+        # The same minority comes first, because another node's wrong record must not hide its remaining ones.
+        minority = difference.minority
+        opponents = peers - minority if self._node_id in minority else peers & minority
+        if opponents and (remaining := await self._search(group, bounds, peers, opponents)):
+            return remaining
+        return await self._search(group, bounds, peers, frozenset())
 
 
 def single_record(group: int, key: bytes) -> Bounds:

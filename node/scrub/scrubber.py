@@ -163,8 +163,7 @@ class Scrubber:
         self._background = stored.background
         self._duplicates_to_recall = stored.duplicates
         self._uncompared = stored.uncompared
-        for difference in stored.differences:
-            comparison.track(difference)
+        comparison.differences = list(stored.differences)
         self._saved_at = context.clock.now()
         self._requested: ScrubPass | None = None
         self._is_free = asyncio.Event()

@@ -245,13 +245,27 @@ async def test_no_finding_and_no_limit_hides_a_wrong_replica(monkeypatch):
     async with filled(1) as (_, (machine,)):
         compared = machine.node.scrubber.comparison
         first = Difference(GROUP, KEYS[0], KEYS[4], ("a",), is_minority=True)
+        narrower = first._replace(first_key=KEYS[1], last_key=KEYS[2])
         tie = first._replace(nodes=("a", "b"), is_minority=False)
         other_node = first._replace(nodes=("b",))
         other_group = first._replace(group=GROUP + 1)
         other_keys = first._replace(first_key=KEYS[6], last_key=KEYS[6])
-        for difference in first, first, tie, other_node, other_group, other_keys:
+        for difference in first, narrower, tie, other_node, other_group, other_keys:
             compared.track(difference)
         assert compared.differences == [first, other_node, other_group]
+
+
+@virtual_time
+async def test_a_replica_stays_reported_if_another_one_differs_earlier_in_its_range():
+    async with filled() as (_, (wrong, good, other)):
+        alter(wrong, KEYS[4])
+        alter(wrong, KEYS[6])
+        assert await findings(wrong, good, other)
+        alter(other, KEYS[5])
+        await remove(good.node, KEYS[4])
+        await pass_time(2)
+        tracked = {each for machine in (wrong, good, other) for each in machine.node.scrubber.comparison.differences}
+        assert Difference(GROUP, KEYS[6], KEYS[6], (wrong.node_id,), is_minority=True) in tracked
 
 
 @virtual_time
