@@ -216,7 +216,8 @@ class ReplicaComparison:
         """Report a difference until `run` finds it gone. It absorbs earlier findings of the same records."""
         others = [each for each in self.differences if not difference.replaces(each)]
         merged = [difference, *filter(difference.replaces, self.differences)]
-        first_key = min(each.first_key for each in merged)
+        # A recheck takes the minority from the first key.
+        first_key = min(each.first_key for each in merged if each.minority == difference.minority)
         last_key = max(each.last_key for each in merged)
         in_group = [each for each in others if each.group == difference.group]
         has_room = len(others) < DIFFERENCES_MAX and len(in_group) < GROUP_DIFFERENCES_MAX

@@ -246,7 +246,7 @@ async def test_no_finding_and_no_limit_hides_a_wrong_replica(monkeypatch):
         compared = machine.node.scrubber.comparison
         first = Difference(GROUP, KEYS[0], KEYS[4], ("a",), is_minority=True)
         narrower = first._replace(first_key=KEYS[1], last_key=KEYS[2])
-        tie = first._replace(nodes=("a", "b"), is_minority=False)
+        tie = first._replace(first_key=b"{p}0", nodes=("a", "b"), is_minority=False)
         other_node = first._replace(nodes=("b",))
         other_group = first._replace(group=GROUP + 1)
         other_keys = first._replace(first_key=KEYS[6], last_key=KEYS[6])
