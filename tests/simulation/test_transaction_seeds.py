@@ -52,7 +52,5 @@ def test_a_party_crashes_at_some_steps(shape):
     """No request of a living client fails, and no key stays locked for more than three seconds."""
     plain = run_transaction_crash(shape)
     assert not plain.run.violations, plain.run.describe()
-    events = ("proposed", "replicated", "applied", "answered")
-    assert set(plain.steps) == {f"{kind} {event}" for kind in ("prepare", "decide", "finish") for event in events}
     for crash, violations, _ in map(outcome_of, list(all_crashes(shape, plain))[9::19]):
         assert not violations, crash

@@ -35,6 +35,9 @@ SEED = 7
 LOCKED_S_MAX = 3.0
 """The other two nodes have a quorum of each partition, and the crashed one stays away until all keys are free."""
 
+EVENTS = ("proposed", "replicated", "applied", "answered")
+STEPS = {f"{kind} {event}" for kind in ("prepare", "decide", "finish") for event in EVENTS}
+
 CLIENT = "client"
 SHAPES = ("through the home", "through the participant", "through a third node", "sign-up", "batch", "largest")
 """The first three append to a list in each of two partitions. A sign-up takes a claim that names another record, and
@@ -105,6 +108,8 @@ class CrashRun:
             ledger.report(f"a key was locked for {self.longest_lock_s:.2f} s")
         if self.crash is not None and len(self.steps) <= self.crash.at:
             ledger.report(f"there were only {len(self.steps)} steps")
+        if self.crash is None and set(self.steps) != STEPS:
+            ledger.report(f"the observed steps are {sorted(set(self.steps))}")
 
     async def _append(self, cluster: TransactionCluster, leaders: dict[int, Machine]) -> tuple[Any, Any]:
         """Returns the request, and what other clients do after it."""
@@ -214,7 +219,9 @@ class CrashRun:
         """Only the first attempt counts, and only the first of its replicas. A batch begins with that of its claims."""
         if command.step is None:
             return
-        kind, self._attempt = command.step.WhichOneof("kind"), self._attempt or command.step.attempt
+        kind = command.step.WhichOneof("kind")
+        if not self._attempt and (kind, event) == ("prepare", "proposed"):  # followers may still apply earlier attempts
+            self._attempt = command.step.attempt
         if command.step.attempt != self._attempt or (step := (kind, command.request_id, event)) in self._seen:
             return
         self._seen.add(step)
