@@ -84,6 +84,8 @@ def test_stop_at_once(image: Image, tmp_path: Path) -> None:
 
 def keeps_sigterm(process: psutil.Process) -> bool:
     """Whether this is the image's own process 1, and it blocks or handles SIGTERM."""
+    if process.name() not in ("env", "ringhold"):  # the shell before it blocks all signals while it starts a command
+        return False
     status = Path(f"/proc/{process.pid}/status").read_text().splitlines()
     masks = [int(line.split()[1], 16) for line in status if line.startswith(("SigBlk:", "SigCgt:"))]
-    return process.name() != "unshare" and any(mask >> (signal.SIGTERM - 1) & 1 for mask in masks)
+    return any(mask >> (signal.SIGTERM - 1) & 1 for mask in masks)
