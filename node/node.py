@@ -66,6 +66,7 @@ from .replication.events import (
     GroupsEvent,
     LeaderChanged,
     LinkFoundSlow,
+    QuorumContactChanged,
     ReplicaStatusChanged,
     SnapshotOffered,
     TransactionsPending,
@@ -91,6 +92,7 @@ LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
 
 DISK_IS_STALLED = "its disk is stalled"
+IS_CUT_OFF = "it has no connection to a majority of any partition's replicas"
 
 NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
@@ -111,8 +113,8 @@ class NodeParts:
     `device` is the disk that the engine is stored on. `persist_cluster` stores the joined cluster outside of the
     engine, and `pin_level` the feature level. `on_failure(part, error)` is called once if the node can't continue, and
     must stop it. `on_request_error(request, error)` is called for each unexpected error of a request.
-    `report_ready` is called with the new value whenever `RunningNode.is_ready` changes. `security` describes how the
-    connections are protected.
+    `report_ready` is told whether `RunningNode.reason_not_ready` is empty, whenever that may have changed. `security`
+    describes how the connections are protected.
     """
 
     engine: Engine
@@ -345,7 +347,7 @@ class RunningNode:
             self.scrubber.close()
             self.gateway.watches.close()
             self._log("node_draining", pending_commands=self.replication.admission.pending_commands)
-            self.supervisor.spawn("readiness", self._parts.report_ready(self.is_ready))
+            self._report_readiness()
 
     async def stop(self) -> None:
         """Refuse new requests, answer the accepted ones, transfer leaderships, leave gossip, and end all loops.
@@ -370,24 +372,30 @@ class RunningNode:
 
     @property
     def is_ready(self) -> bool:
-        """Whether this node accepts requests."""
+        """Whether this node accepts requests. One that is cut off does, because it still serves stale reads."""
         return self._is_serving and not self.is_draining and not self._is_left_behind
 
     def reason_not_ready(self) -> str:
-        """Why this node does not accept requests; empty if it does."""
+        """Why load balancers and clients should send their requests to other nodes; empty if this one can serve."""
         if self.is_draining:
             return "draining"
         if self._is_left_behind:
             return DISK_IS_STALLED
-        return "" if self._is_serving else self.membership.bootstrap.waiting_for or "starting"
+        if not self._is_serving:
+            return self.membership.bootstrap.waiting_for or "starting"
+        return IS_CUT_OFF if self.replication.liveness.is_cut_off else ""
+
+    def _report_readiness(self) -> None:
+        self.supervisor.spawn("readiness", self._parts.report_ready(not self.reason_not_ready()))
 
     def reason_not_caught_up(self) -> str:
         """Why this node can't serve, or can't stand in for another one that stops; empty if it can."""
-        if reason := self.reason_not_ready():
-            return reason
+        if not self.is_ready:
+            return self.reason_not_ready()
         if self.replication.liveness.is_own_disk_stalled:
             return DISK_IS_STALLED
-        if reason := self._catching_up.waiting_for():
+        # In this order, because `waiting_for` starts over when it finds this node isolated.
+        if reason := self._catching_up.waiting_for() or self.reason_not_ready():
             return reason
         return "" if self.topology_contact.are_rules_current() else "it can't confirm its access rules"
 
@@ -478,7 +486,7 @@ class RunningNode:
         self._is_serving = True
         if self.settings.scrub_bytes_per_s:
             spawn("scrubber", self.scrubber.run())
-        spawn("readiness", self._parts.report_ready(self.is_ready))
+        self._report_readiness()
         self._log("node_ready", grpc=self.settings.node.grpc_address, http=self.settings.node.http_address)
 
     async def _wait_for_leaders(self) -> None:
@@ -494,7 +502,8 @@ class RunningNode:
             )
             # A Raft message can name a leader before the first heartbeat arrives. Until then requests get NO_PEERS.
             is_connected = liveness.has_contact(self._clock.now()) and not liveness.is_isolated
-            if not leaderless and is_connected and self.topology_contact.are_rules_current():
+            has_quorum = liveness.reaches_quorum(self._clock.now()) and not liveness.is_cut_off
+            if not leaderless and is_connected and has_quorum and self.topology_contact.are_rules_current():
                 return
             if self._clock.now() >= give_up_at:
                 if leaderless:
@@ -512,6 +521,8 @@ class RunningNode:
                 self._check_left_behind()
             case DiskHealthChanged():
                 self._handle_disk_health(event)
+            case QuorumContactChanged(is_cut_off):
+                self._handle_quorum_contact(is_cut_off)
             case LinkFoundSlow(retry_s):
                 self._parts.warn("link_slow", retry_s=retry_s)
             case LeaderChanged(group, leader, term):
@@ -547,6 +558,15 @@ class RunningNode:
                 self.indexes.coordinator.wake()
                 self.rebalancing.wake()
 
+    def _handle_quorum_contact(self, is_cut_off: bool) -> None:
+        if not self.is_ready:  # it is starting or stopping, and already reports that it is not ready
+            return
+        if is_cut_off:
+            self._parts.warn("node_cut_off")
+        else:
+            self._log("node_reconnected")
+        self._report_readiness()
+
     def _log_disk_space(self) -> None:
         reserve = self.disk_space.reserve
         figures = {
@@ -580,7 +600,7 @@ class RunningNode:
         )
         if is_left_behind != self._is_left_behind:
             self._is_left_behind = is_left_behind
-            self.supervisor.spawn("readiness", self._parts.report_ready(self.is_ready))
+            self._report_readiness()
 
     def _apply_topology(self, topology: Topology) -> None:
         level = min(topology.feature_level, self.settings.feature_level_max)
@@ -594,6 +614,7 @@ class RunningNode:
         self.replication.transfers.adopt(topology)
         self.replication.membership_changes.topology = topology
         self.replication.disk_health.topology = topology
+        self.replication.liveness.topology = topology
         self.membership.adopt(topology)
         own = topology.node(self.settings.node.id)
         self.groups.is_vacated = own is not None and own.state is NodeState.VACATED

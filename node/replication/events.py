@@ -88,8 +88,16 @@ class LinkFoundSlow:
     retry_s: float
 
 
+@dataclass(frozen=True, slots=True)
+class QuorumContactChanged:
+    """`Liveness.is_cut_off` has changed."""
+
+    is_cut_off: bool
+
+
 GroupsEvent: TypeAlias = (
     DiskHealthChanged
+    | QuorumContactChanged
     | LinkFoundSlow
     | TransactionsPending
     | ClaimsStored

@@ -1,19 +1,24 @@
 """Sends this node's heartbeats, and concludes from those of the others which nodes can be reached."""
 
 import random
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from ...gossip.alignment import aligned_pause_s
+from ...ring.topology import SYSTEM_GROUP, Topology
+from ..raft.configuration import is_quorum
+from ..raft.replica import Replica
 from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from ..runtime.clock import Clock
+from .events import QuorumContactChanged
 from .heartbeats import Heartbeats
 from .leader_transfer import LeaderTransfers
 from .log_clocks import LogClocks
+from .pending import PendingCommand
 from .write_loop import RaftTransport
 
 ISOLATED_ROUNDS = 3
-"""Rounds of heartbeats without any living peer after which this node is isolated. Lower: a pause of the process can
-look like it. Higher: more requests wait in vain."""
+"""Rounds of heartbeats without any living peer after which this node is isolated, and without any quorum after which
+it is cut off. Lower: a pause of the process can look like it. Higher: more requests wait in vain."""
 
 
 class Liveness:
@@ -22,6 +27,9 @@ class Liveness:
     def __init__(
         self,
         *,
+        node_id: str,
+        replicas: Mapping[int, Replica[PendingCommand]],
+        publish: Callable[[QuorumContactChanged], None],
         clock: Clock,
         rng: random.Random,
         support: Support,
@@ -30,6 +38,9 @@ class Liveness:
         transfers: LeaderTransfers,
         transport: RaftTransport,
     ) -> None:
+        self._node_id = node_id
+        self._replicas = replicas
+        self._publish = publish
         self._clock = clock
         self._rng = rng
         self._support = support
@@ -39,7 +50,9 @@ class Liveness:
         self._transport = transport
         self._peers: Sequence[str] = ()
         self._link_states: dict[str, LinkState] = {}
+        self.topology: Topology | None = None
         self._rounds_without_peers = 0
+        self._rounds_without_quorum = 0
         self._witness = ""
         """A peer that shows that this node is not isolated, while no member of its groups does."""
 
@@ -107,17 +120,56 @@ class Liveness:
         """
         return self._rounds_without_peers >= ISOLATED_ROUNDS * self._support.timeout_factor
 
+    def reaches_quorum(self, now: float) -> bool:
+        """Whether this node and the peers that it hears are a quorum of at least one partition."""
+        topology = self.topology
+        if topology is None:
+            return True
+        has_contact = self.has_contact(now)  # without it, the silence of a resting link is a failure too
+
+        def is_up(node: str) -> bool:
+            if node == self._node_id or self._hears(node, now):
+                return True
+            return has_contact and self._transport.is_resting(node)
+
+        def has_quorum(group: int) -> bool:
+            replica = self._replicas.get(group)
+            if replica is not None and replica.configuration.voters:
+                return replica.configuration.has_quorum(is_up)
+            if is_quorum(is_up, topology.targets_of(group)):
+                return True
+            holders = dict(topology.moving).get(group)
+            return holders is not None and is_quorum(is_up, holders)
+
+        return any(has_quorum(group) for group in topology.groups if group != SYSTEM_GROUP)
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether this node has reached no quorum of any partition for several rounds, so clients should avoid it.
+
+        That covers an isolated node, and a minority such as one zone of three. A node that can lead a partition is
+        never cut off, even if it is isolated and the sole voter. So some node is ready while any partition works.
+        """
+        return self._rounds_without_quorum >= ISOLATED_ROUNDS * self._support.timeout_factor
+
     async def run(self) -> None:
         """Send a heartbeat to each peer in regular intervals, rarely over a resting link, until cancelled."""
         while True:
             now = self._clock.now()
-            self._rounds_without_peers = 0 if self.has_contact(now) else self._rounds_without_peers + 1
+            self._count_round(now)
             refuses = self._transfers.refuses_leadership
             for peer in self._transport.due_heartbeats(self._peers, self._needed_peers(now)):
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)
                 self._log_clocks.add_readings(heartbeat, peer, now)
                 self._transport.send_heartbeat(peer, heartbeat)
             await self._clock.sleep(aligned_pause_s(self._clock.now(), HEARTBEAT_INTERVAL_S))
+
+    def _count_round(self, now: float) -> None:
+        was_cut_off = self.is_cut_off
+        self._rounds_without_peers = 0 if self.has_contact(now) else self._rounds_without_peers + 1
+        self._rounds_without_quorum = 0 if self.reaches_quorum(now) else self._rounds_without_quorum + 1
+        if self.is_cut_off != was_cut_off:
+            self._publish(QuorumContactChanged(self.is_cut_off))
 
     def _needed_peers(self, now: float) -> Container[str]:
         """The peers whose links must not rest: those of the groups, and enough to notice isolation."""

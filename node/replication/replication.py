@@ -247,6 +247,9 @@ class Replication:
             write_loop=self.write_loop,
         )
         liveness = Liveness(
+            node_id=self._node_id,
+            replicas=self._replicas,
+            publish=self._publish,
             clock=self._clock,
             rng=self._rng,
             support=self._support,

@@ -1,9 +1,16 @@
-"""When a starting node reports that it is ready."""
+"""When a node reports that it is ready."""
+
+import asyncio
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.healing_cluster import HealingCluster, run
+from simulation.world.loop import holds_within
+from simulation.world.machines import Machine
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
+
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 
 pytestmark = pytest.mark.long
 
@@ -27,3 +34,110 @@ def test_a_node_is_not_ready_before_the_first_heartbeat() -> None:
         assert not late.node.replication.liveness.is_isolated
 
     run_without_faults(scenario)
+
+
+def is_serving(machine: Machine) -> bool:
+    """What the gRPC health service reports."""
+    return machine.health_reports[-1]
+
+
+@pytest.mark.parametrize(("nodes", "resting_s"), [(2, 0), (3, 0), (7, 8)])
+def test_an_isolated_node_is_not_ready_until_it_reconnects(nodes: int, resting_s: float) -> None:
+    """Of two nodes neither has a majority. Among seven, some links rest."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await pass_time(resting_s)
+        isolated, *others = cluster.machines
+        await cluster.call_through(isolated, kv_pb2.SetRequest(key=b"k", value=b"v"))
+        await pass_time(0.5)
+        cluster.separate([isolated], others)
+        assert await holds_within(2, lambda: not is_serving(isolated))
+        assert "no connection" in isolated.node.reason_not_ready()
+        assert "no connection" in isolated.node.reason_not_caught_up()
+        if nodes <= 3:
+            stale = kv_pb2.GetRequest(key=b"k", consistency=kv_pb2.CONSISTENCY_STALE)
+            assert (await cluster.call_through(isolated, stale)).value == b"v"
+        await pass_time(3)
+        assert [each.health_reports for each in others] == [[True] if nodes > 2 else [True, False]] * len(others)
+        cluster.simulator.network.heal_all()
+        assert await holds_within(2, lambda: all(map(is_serving, cluster.machines)))
+        assert isolated.health_reports == [True, False, True]
+        assert isolated.node.reason_not_ready() == ""
+
+    run(scenario, nodes)
+
+
+def test_a_zone_that_loses_the_other_two_is_not_ready() -> None:
+    """Its nodes hear each other, so they are not isolated."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start([f"h{number}:z{number // 2}" for number in range(6)], heal_after_s=0)
+        zone, others = cluster.machines[:2], cluster.machines[2:]
+        cluster.separate(zone, others)
+        await pass_time(5)
+        assert [each.health_reports for each in cluster.machines] == [[True, False]] * 2 + [[True]] * 4
+        assert all(each.node.reason_not_caught_up() for each in zone)
+
+    run(scenario, 6)
+
+
+@pytest.mark.parametrize("fault", ["dead leader", "paused node", "one broken link"])
+def test_a_fault_that_leaves_a_majority_does_not_change_readiness(fault: str) -> None:
+    """The heartbeats for a paused node wait in its sockets, so it is not cut off when it resumes."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        victim = cluster.system_leader
+        if fault == "dead leader":
+            cluster.kill(victim.name)
+        elif fault == "paused node":
+            victim.process.paused_callbacks = []
+            await pass_time(4)
+            asyncio.get_running_loop().resume(victim.process)
+        else:
+            cluster.separate([victim], [next(each for each in cluster.machines if each is not victim)])
+        await pass_time(4)
+        assert [each.health_reports for each in cluster.machines] == [[True]] * 3
+
+    run(scenario, 3)
+
+
+def test_a_single_node_stays_ready_if_a_joining_node_dies() -> None:
+    """It is isolated, but the only voter."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        first, joining = cluster.machines[0], await cluster.join()
+        cluster.kill(joining.name)
+        await cluster.wait_until(lambda: first.node.replication.liveness.is_isolated)
+        await pass_time(1)
+        await cluster.call_through(first, kv_pb2.SetRequest(key=b"k"))
+        assert first.health_reports == [True]
+
+    run(scenario, 1)
+
+
+def test_a_joining_node_becomes_ready_once() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await cluster.join()
+        await cluster.wait_until_settled()
+        assert [each.health_reports for each in cluster.machines] == [[True]] * 4
+
+    run(scenario, 3)
+
+
+def test_a_node_that_restarts_alone_is_ready_only_with_a_peer() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        first, second, _ = cluster.machines
+        cluster.kill("n1", "n2", "n3")
+        first.health_reports.clear()
+        first.boot()
+        await cluster.wait_until(lambda: first.health_reports)
+        second.boot()
+        await cluster.wait_until(lambda: is_serving(first))
+        assert first.health_reports == [False, True]
+
+    run(scenario, 3)

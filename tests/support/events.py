@@ -9,9 +9,5 @@ def ignore_log(event: str, /, **figures: object) -> None:
     """An `EventLog` that does nothing."""
 
 
-async def ignore_readiness(is_ready: bool) -> None:
-    """The `report_ready` of a node without a health service."""
-
-
 async def ignore_level(feature_level: int) -> None:
     """The `pin_level` of a node without a data directory."""

@@ -2,6 +2,8 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from itertools import product
+from typing import Any
 
 from support.virtual_time import pass_time
 
@@ -44,6 +46,16 @@ class HealingCluster(FaultFreeCluster):
     def kill(self, *names: str) -> None:
         for name in names:
             self.machine(name).crash(1.0, silently=False)
+
+    def separate(self, some: Sequence[Machine], others: Sequence[Machine]) -> None:
+        """Block the links between two sets of nodes. Clients still reach all of them."""
+        for one, other in product(some, others):
+            self.simulator.network.block(one.name, other.name)
+            self.simulator.network.block(other.name, one.name)
+
+    async def call_through(self, gateway: Machine, request: object, timeout_s: float = 10.0) -> Any:
+        """Make one call without retries."""
+        return await self.simulator.clients[0]._network.call(gateway.grpc_address, request, timeout_s)
 
     async def change(self, **operation: object) -> None:
         await self.change_topology(ClusterOperation(**operation), through=self.survivor)

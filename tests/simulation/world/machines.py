@@ -9,7 +9,6 @@ from math import inf
 from typing import Literal
 
 from support.crash_loss import CrashLoss
-from support.events import ignore_readiness
 from support.memory_tables import MemoryTables
 
 from ringhold.api.limits import Limits
@@ -169,6 +168,8 @@ class Machine:
     """Whether the next start replaces the engine's id, because other nodes know a later generation of this node."""
     engine: MemoryEngine = field(init=False)
     mark: MemoryPositionStore = field(init=False)
+    health_reports: list[bool] = field(default_factory=list)
+    """What its nodes have told the gRPC health service."""
 
     def __post_init__(self) -> None:
         self.engine = MemoryEngine(before_sync=self._sync_disk)
@@ -353,7 +354,7 @@ class Machine:
             rng=rng,
             log=self._log,
             warn=self._warn,
-            report_ready=ignore_readiness,
+            report_ready=self._report_ready,
             on_failure=lambda name, error: environment.on_failure(self, name, error),
             on_request_error=lambda name, error: environment.on_failure(self, name, error),
         )
@@ -401,6 +402,9 @@ class Machine:
         if not formed:
             await self._sync_disk()
         self.cluster_id, self.is_formed = cluster_id, self.is_formed or formed
+
+    async def _report_ready(self, is_ready: bool) -> None:
+        self.health_reports.append(is_ready)
 
     async def _pin_level(self, level: int) -> None:
         if self.cluster_id and level > self.pinned_level:
