@@ -45,7 +45,7 @@ def place(
     * No node holds more than ceil(1.1 * its fair share). The fair share is partitions * replicas * weight / sum of
       weights, adjusted where the rules for zones and hosts require more or allow less. Cordoned nodes are not balanced:
       the others share what the cordoned ones don't hold.
-    * The number of preferred leaders per node follows the weights.
+    * The number of preferred leaders per node and per host follows the weights.
     * Adding or removing one node moves about its fair share of replicas.
 
     `nodes` can be in any order. Raises InvalidTopology if no node may hold a partition, and ValueError if the number of
@@ -56,7 +56,8 @@ def place(
     if not eligible:
         raise InvalidTopology("no node is JOINING or NORMAL")
     replicas = _replicas(eligible, partitions, replication_factor, previous or ())
-    leading = with_balanced_leaders(replicas, [node.weight for node in eligible])
+    hosts = [(node.zone, node.host) for node in eligible]
+    leading = with_balanced_leaders(replicas, [node.weight for node in eligible], hosts)
     return tuple(tuple(eligible[at].id for at in ordered) for ordered in leading)
 
 

@@ -3,14 +3,15 @@
 from collections import Counter
 from collections.abc import Sequence
 from fractions import Fraction
-from itertools import combinations
-from math import ceil
+from itertools import combinations, product
+from math import ceil, floor
 
 import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
 
+from ringhold.ring.leaders import with_balanced_leaders
 from ringhold.ring.placement import place
 from ringhold.ring.shares import ReplicaDivision, fair_shares
 from ringhold.ring.spread import SpreadRules
@@ -185,3 +186,26 @@ def test_a_fourth_node_gets_its_share(partitions: int, factor: int, names: list[
     arrived = [set(new) - set(old) for old, new in zip(before, after, strict=True)]
     assert all(ids <= {nodes[3].id} for ids in arrived)
     assert sum(map(len, arrived)) <= 1.2 * partitions * factor / 4
+
+
+@settings(deadline=None)
+@given(
+    st.lists(st.sampled_from("abc"), min_size=8, max_size=8),
+    st.lists(st.lists(st.integers(0, 7), min_size=2, max_size=3, unique=True), min_size=4, max_size=6),
+)
+def test_hosts_are_balanced_whenever_the_replicas_allow_it(hosts: list[str], replicas: list[list[int]]) -> None:
+    """Compared with all choices of leaders, for more nodes than partitions."""
+    holders = {node for nodes in replicas for node in nodes}
+    assume(len(holders) > len(replicas))
+    bounds = [(0, sum(hosts[node] == host for node in holders)) for host in sorted(set(hosts))]
+    weights = [hosts.count(host) for host in sorted(set(hosts))]
+    shares = dict(zip(sorted(set(hosts)), fair_shares(weights, bounds, Fraction(len(replicas))), strict=True))
+
+    def is_balanced(leaders: Sequence[int]) -> bool:
+        led = Counter(hosts[node] for node in leaders)
+        is_even = all(floor(share) <= led[host] <= ceil(share) for host, share in shares.items())
+        return is_even and len(set(leaders)) == len(leaders)
+
+    balanced = with_balanced_leaders(replicas, [1] * len(hosts), hosts)
+    assert is_balanced([nodes[0] for nodes in balanced]) is any(map(is_balanced, product(*replicas)))
+    assert with_balanced_leaders(balanced, [1] * len(hosts), hosts) == balanced

@@ -221,6 +221,41 @@ def test_replicas_are_on_different_hosts() -> None:
         assert len({host_of[node_id] for node_id in replicas}) == 3
 
 
+@pytest.mark.parametrize(
+    ("processes", "expected"),
+    [((16, 16, 16), [10, 11, 11]), ((8, 8, 8), [10, 11, 11]), ((4, 4, 4), [10, 11, 11]), ((24, 12, 12), [8, 8, 16])],
+)
+def test_leaders_are_balanced_across_hosts(processes: tuple[int, ...], expected: list[int]) -> None:
+    """Three machines get more processes, one machine at a time. The nodes stay balanced too."""
+    machines = [
+        [node_record(f"{host}{at:02}", host=host) for at in range(count)]
+        for host, count in zip("abc", processes, strict=True)
+    ]
+    nodes = [machine[0] for machine in machines]
+    targets = place(nodes, 32, 3)
+    for machine in machines:
+        nodes += machine[1:]
+        targets = place(nodes, 32, 3, targets)
+    assert sorted(sum(led(machine, targets)) for machine in machines) == expected
+    assert max(led(nodes, targets)) - min(led(nodes, targets)) == 1
+    assert place(nodes, 32, 3, targets) == targets
+
+
+def test_balancing_hosts_moves_no_replica_and_few_leaders() -> None:
+    """An earlier release has left three hosts with 16, 15 and 1 leaders, so at least 9 must change."""
+    machines = [[node_record(f"{host}{at:02}", host=host) for at in range(16)] for host in "abc"]
+    nodes = [node for machine in machines for node in machine]
+    leading_hosts = "a" * 16 + "b" * 15 + "c"
+    before = tuple(
+        tuple(f"{host}{partition % 16:02}" for host in sorted("abc", key=leading.__ne__))
+        for partition, leading in enumerate(leading_hosts)
+    )
+    after = place(nodes, 32, 3, before)
+    assert [sum(led(machine, after)) for machine in machines] == [11, 11, 10]
+    assert moves(before, after) == 0
+    assert sum(old[0] != new[0] for old, new in zip(before, after, strict=True)) == 9
+
+
 def test_a_third_zone_gets_a_replica_of_each_partition() -> None:
     """Almost no other replicas move."""
     nodes = node_records(6, zones=2)
