@@ -36,6 +36,11 @@ TINY_WRITES_WAITING = 512
 """So many writes of this size may wait however slow the machine is. If that many callers were refused at random, some
 would be unlucky until their deadlines."""
 
+BURST_QUERIES = 128
+BURST_WAIT_S_MAX = 3.0
+"""While the lane of queries has refused nothing, this many may be in it and expect to wait for this long. A fixed
+number of callers is no overload, even on a slow machine: the queue can't grow, and small lookups are coalesced."""
+
 WAITED_SHARE_MAX = 0.5
 """A request that has waited for this share of its timeout is refused, because it would hardly finish in time."""
 
@@ -119,6 +124,7 @@ class Lane:
         self._is_measuring = False
         self._was_full = False
         self._calm_intervals = 0
+        self._tolerates_burst = name == "queries"
 
     def try_start(self, size: int) -> bool:
         """Start a request of `size` bytes, if that needs no decision between callers."""
@@ -132,7 +138,7 @@ class Lane:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
         queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
-        self._check_wait(size, queue, allowed_wait_s(timeout_s, refusals))
+        self._check_wait(size, queue, self._wait_s_max(timeout_s, refusals))
         future = asyncio.get_running_loop().create_future()
         request = WaitingRequest(caller, size, now + WAITED_SHARE_MAX * timeout_s, future)
         self._add(request, queue)
@@ -154,7 +160,7 @@ class Lane:
         """
         queue = self._callers.get(caller)
         if queue is not None and not (queue.tiny_count and self._has_room_for_tiny()):
-            self._check_delay(1, queue, allowed_wait_s(timeout_s, refusals))
+            self._check_delay(1, queue, self._wait_s_max(timeout_s, refusals))
 
     def finish(self, size: int, started_at: float) -> None:
         cost = 1 + size // BYTES_PER_COST
@@ -163,6 +169,12 @@ class Lane:
         if self._is_measuring:
             self.concurrency.record(cost, self._clock.now() - started_at)
             self._start_next()
+
+    def _wait_s_max(self, timeout_s: float, refusals: int) -> float:
+        wait_s = allowed_wait_s(timeout_s, refusals)
+        if self._tolerates_burst and self.running_cost + self._waiting_cost < BURST_QUERIES:
+            return max(wait_s, min(BURST_WAIT_S_MAX, WAITED_SHARE_MAX * timeout_s))
+        return wait_s
 
     def _check_wait(self, size: int, queue: CallerQueue, wait_s_max: float) -> None:
         """Raises Overloaded if a request may not wait."""
@@ -243,9 +255,11 @@ class Lane:
         else:
             self._is_measuring, self._calm_intervals = False, 0
             self.concurrency = ConcurrencyLimit(*LIMITS_BY_LANE[self.name])
+            self._tolerates_burst = self.name == "queries"
 
     def _refusal(self, cause: str, reason: str, retry_after_s: float) -> Overloaded:
         self.refused[cause] += 1
+        self._tolerates_burst = False
         retry_after_ms = int(1000 * min(RETRY_AFTER_S_MAX, max(RETRY_AFTER_S_MIN, retry_after_s)))
         return Overloaded(
             Reason.OVERLOADED, f"this node is overloaded: {reason}", {"retry_after_ms": str(retry_after_ms)}

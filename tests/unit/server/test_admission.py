@@ -28,6 +28,27 @@ async def test_overload_is_refused_at_once(lane: str, size: int, capacity: int, 
     assert node.admission.bytes.used == node.lane.running_cost == 0
 
 
+@pytest.mark.parametrize(("callers", "outcomes"), [(128, {"OK"}), (160, {"OK", "OVERLOADED"})])
+@virtual_time
+async def test_a_fixed_number_of_lookups_waits_on_a_slow_machine(callers: int, outcomes: set[str]) -> None:
+    """Each caller asks again at once, and waits for two seconds."""
+    node = BusyNode(capacity=64, lane="queries")
+
+    async def call_repeatedly() -> set[str]:
+        return reasons([await timed(node.serve) for _ in range(3)])
+
+    assert set().union(*await asyncio.gather(*(call_repeatedly() for _ in range(callers)))) == outcomes
+
+
+@virtual_time
+async def test_a_few_expensive_queries_are_still_refused_at_once() -> None:
+    """After the first refusal, the lane no longer takes a long queue for a burst."""
+    node = BusyNode(capacity=10, lane="queries")
+    requests = await open_loop(node.serve, 30, 8)
+    assert {each.seconds for each in requests if each.reason != "OK"} == {0}
+    assert max(each.seconds for each in requests if each.started_at > 3) < 1.5
+
+
 @pytest.mark.parametrize(("lane", "capacity"), [("writes", 600), ("queries", 200)])
 @virtual_time
 async def test_an_election_is_no_overload(lane: str, capacity: int) -> None:
