@@ -1,5 +1,7 @@
 """Serves the gRPC API of the Go predecessor, by translating it to ringhold.v1.KV."""
 
+from ...api._internal.wire.merge import VALUE_END
+from ...api._internal.wire.stored_rows import STORED_FORMAT
 from ...api.errors import Reason, error_for
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -42,12 +44,15 @@ class LegacyService:
     ) -> legacy_pb2.GetByIndexResponse:
         """All keys in one answer, because the contract has no pages. Raises InvalidRequest if they are too large."""
         # The contract has no types, so "36" also means the number. Explicit entries are never inferred.
-        query = kv_pb2.GetByIndexRequest(index=request.index, equals=request.value, infer_types=True, limit=PAGE_ITEMS)
+        query = kv_pb2.GetByIndexRequest(
+            index=request.index, equals=request.value, infer_types=True, limit=PAGE_ITEMS, stored_format=STORED_FORMAT
+        )
         keys: dict[bytes, None] = {}  # unlike a set, it keeps the sorted runs, which are quick to merge
         size = 0
         while True:
             page = await self._gateway.get_by_index(query, deadline, user)
-            new_keys = {match.key: None for match in page.matches if match.key not in keys}
+            found = [pair.partition(VALUE_END)[2] for pair in page.stored.pairs[:]]
+            new_keys = {key: None for key in found if key not in keys}
             size += sum(map(len, new_keys))
             if size > ANSWER_BYTES_MAX:
                 message = "the keys do not fit into one answer; ringhold.v1.KV.GetByIndex returns them in pages"

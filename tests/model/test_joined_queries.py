@@ -14,6 +14,7 @@ from ringhold import Index, RingholdError, Set
 from ringhold.api._internal.wire import joining
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.queries.execution.coverage import Coverage
 
 from .cluster import Cluster, World
@@ -78,6 +79,24 @@ async def test_each_member_gets_its_own_answer(way, monkeypatch):
         assert await pages_when_together(cluster, lambda value: query(client, value), VALUES) < most
         keys = {"with_records": False, "descending": True}
         assert await pages_when_together(cluster, lambda value: find(client, value, **keys), VALUES) < most
+
+
+@pytest.mark.parametrize("fields", [("v",), ("v", "n")])
+@virtual_time
+async def test_strings_that_also_match_numbers_and_booleans_are_coalesced(fields):
+    """Two spellings of one number both get its matches, as the original service needs."""
+    async with shop(fields) as (cluster, _):
+        gateway = next(iter(cluster._machines.values())).node.gateway
+
+        async def ask(text):
+            request = kv_pb2.GetByIndexRequest(index="v", equals=text, infer_types=True)
+            return await gateway.get_by_index(request, gateway.router.clock.now() + 10)
+
+        texts = [b"a", b"5", b"5.0", b"5e0", b"-1", b"true", b"77"]
+        alone = [await ask(text) for text in texts]
+        assert [len(each.matches) for each in alone] == [3, 6, 6, 3, 3, 3, 0]
+        assert await asyncio.gather(*map(ask, texts)) == alone
+        assert gateway.joins.joined == len(texts) - 1
 
 
 class Order(BaseModel):

@@ -4,6 +4,7 @@ It also has the text of typed index values and of tokens. See docs/reference/cli
 """
 
 import base64
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
@@ -26,6 +27,9 @@ from ..indexes.index_values import (
 
 WrittenBytes: TypeAlias = str | dict[str, str]
 """Bytes or an index value in JSON: a text, or an object with one field, whose name is a type or `base64`."""
+
+JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
+BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
 
 SHOWN_MAX = 100
 """Characters of an invalid text in an error message."""
@@ -170,6 +174,16 @@ def parse_index_value(kind: TypeName, text: str) -> IndexValue:
     except (KeyError, ValueError, ArithmeticError):
         pass
     raise invalid_form(f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
+
+
+def inferred_number(text: bytes) -> bytes:
+    """The encoded number that a string represents; empty if it represents none."""
+    return encode_index_value(parse_index_value(TypeName.NUMBER, text.decode())) if JSON_NUMBER.fullmatch(text) else b""
+
+
+def inferred_value(text: bytes) -> bytes:
+    """The encoded number or boolean that a string also matches with `infer_types`; empty if there is none."""
+    return BOOLS.get(text) or inferred_number(text)
 
 
 def index_value_json(value: bytes) -> WrittenBytes:

@@ -27,6 +27,7 @@ REQUEST_BYTES_MAX = 384
 
 JOINED_FIELDS = frozenset(
     {"index", "equals", "select", "descending", "with_records", "criteria", "limit", "consistency", "stored_format"}
+    | {"infer_types"}
 )
 """A request with any other field is sent alone, so that a new option is never joined by mistake."""
 
@@ -132,10 +133,16 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
     first = members[0]
     by_value: dict[object, list[Any]] = {each.value: [] for each in members}
     values = _field_values(first, items) if first.field else _index_values(items, response.is_compound)
+    inferred = None
     for value, item in zip(values, items, strict=True):
-        if value not in by_value:  # such as an array, whose record is there once for any number of members
+        if value in by_value:
+            by_value[value].append(item)
+            continue
+        inferred = inferred or _by_inferred_value(members)
+        if value not in inferred:  # such as an array, whose record is there once for any number of members
             return False
-        by_value[value].append(item)
+        for text in inferred[value]:
+            by_value[text].append(item)
     response.ClearField("stored")
     response.ClearField("records" if first.field else "matches")
     limit = first.request.limit or FEW_MATCHES
@@ -143,12 +150,28 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
     for member in fitting:
         own = type(response)()
         own.CopyFrom(response)
-        own.examined = len(by_value[member.value])
+        if response.examined:  # it is hidden from a user who may not read all keys
+            own.examined = len(by_value[member.value])
         if member.equality and own.first_page_token:
             checksum = criteria_checksum(member.request, member.equality.text, (), descending=False)
             own.first_page_token = page_token.encode(response.join_offer, checksum)
         member.answer = own, by_value[member.value]
     return len(fitting) == len(members)
+
+
+def _by_inferred_value(members: Sequence[Member]) -> dict[object, set[bytes]]:
+    """The strings of the members that match each number or boolean. "5" and "5.0" both match 5."""
+    texts: dict[object, set[bytes]] = {}
+    if members[0].field or not members[0].request.infer_types:
+        return texts
+    # A program that only calls `find` starts faster without this.
+    from ..documents.json_forms import inferred_value
+
+    for member in members:
+        assert isinstance(member.value, bytes), "only a filter has other values"
+        if value := inferred_value(member.value):
+            texts.setdefault(value, set()).add(member.value)
+    return texts
 
 
 def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:

@@ -10,7 +10,9 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server.legacy import LegacyService
 from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"",)})
@@ -36,6 +38,34 @@ async def test_plain_callers_get_the_same_responses(level, joined):
     async with small_cluster() as cluster:
         gateway, ask, alone = await asker(cluster, level)
         assert (await asyncio.gather(*map(ask, VALUES)), gateway.joins.joined) == (alone, joined)
+
+
+@virtual_time
+async def test_the_original_service_is_coalesced():
+    """Each call gets the keys of its own value."""
+    async with small_cluster() as cluster:
+        gateway, _, alone = await asker(cluster)
+
+        async def keys_of(value):
+            request = legacy_pb2.GetByIndexRequest(index="n", value=value)
+            return (await LegacyService(gateway).get_by_index(request, cluster.deadline)).keys
+
+        await keys_of(b"0")
+        assert await asyncio.gather(*map(keys_of, VALUES)) == [[it.key for it in each.matches] for each in alone]
+        assert gateway.joins.joined == 7
+
+
+@virtual_time
+async def test_users_who_may_read_some_keys_are_coalesced_with_their_own_permissions():
+    """The responses are those of asking alone, which reveal neither other keys nor their number."""
+    async with small_cluster() as cluster:
+        gateway, ask, _ = await asker(cluster)
+        users = [Permissions("u", {Right.READ: prefixes}) for prefixes in ((b"k1",), (b"k2", b"k7"))]
+        calls = [(value, user) for value in VALUES for user in users]
+        alone = [await ask(*each) for each in calls]
+        assert [[it.key for it in each.matches] for each in alone[:2]] == [[b"k14"], [b"k7"]]
+        assert await asyncio.gather(*(ask(*each) for each in calls)) == alone
+        assert gateway.joins.joined == 14
 
 
 @virtual_time

@@ -5,8 +5,8 @@ Each has passed the admission, the rights and the rate limit by itself. See docs
 Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
 `find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string,
 an integer or a UUID. The index must not be unique or partial, and may convert its first field only for a `query` for
-numbers or UUIDs. The user must be allowed to read all keys. Clients leave the coalescing to the gateway if the user has
-a rate limit.
+numbers or UUIDs. Only calls of one user with the same readable prefixes are coalesced, and a `query` only if the user
+may read all keys. Clients leave the coalescing to the gateway if the user has a rate limit or may not read all keys.
 
 Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
 cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/joining.py has the timing.
@@ -42,7 +42,8 @@ def may_be_joined(selection: Selection, asking: Asking) -> bool:
     if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
         return False
     is_enabled = asking.topology.feature_level >= SELECTION_LEVEL
-    return is_enabled and bool(plan.spec.source.index) and asking.sees_all and not selection.has_tag
+    is_allowed = asking.sees_all or selection.criteria_prefix is None
+    return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
 
 
 def _may_share_entries(selection: Selection) -> bool:
@@ -66,7 +67,7 @@ class Joins:
 
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
         """Returns and raises as `answer`, which serves GetByIndex or Query."""
-        member = member_of(request, user and user.user) if user is None or user.allows(Right.READ) else None
+        member = member_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
         if member is None:
             response = await answer(request, deadline, user)
         else:

@@ -98,12 +98,20 @@ def page_spec(
     bounds = source.bounds
     if spec.test.key_prefixes and source.before_keys == bounds.start:
         bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
+    if spec.test.key_prefixes and source.ranges and not source.united:
+        source = replace(source, ranges=[_readable_part(source, each, spec) for each in source.ranges])
     if token:
         bounds = bounds_after(bounds, page_token.decode(token, checksum), descending=descending)
     if descending or bounds is not source.bounds:
         source = replace(source, bounds=bounds, descending=descending)
     limits = PageLimits(limit, spec.limits.bytes_max, examined_max=spec.limits.matches_max)
     return QuerySpec(source, limits, spec.test, Output(with_records, spec.result.fields))
+
+
+def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
+    """Narrow the range of one index value to the user's prefixes, so that leaders skip fewer hidden entries."""
+    is_one_value = replace(source, bounds=bounds).before_keys == bounds.start
+    return bounds_of_keys(bounds, spec.test.key_prefixes) if is_one_value else bounds
 
 
 def _shown(value: bytes, plan: Plan) -> bytes:

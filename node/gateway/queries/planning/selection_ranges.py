@@ -1,12 +1,11 @@
 """Turns what a query selects into ranges of pairs, by the definition of its index. Functions raise InvalidRequest."""
 
-import re
 from collections.abc import Mapping, Sequence
 from itertools import product
 from math import prod
 from typing import TypeAlias
 
-from .....api._internal.documents.json_forms import TypeName, parse_index_value
+from .....api._internal.documents.json_forms import inferred_number, inferred_value
 from .....api._internal.indexes.conversions import Conversion, caseless_value, convert_text, day_of, start_of_day
 from .....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
 from .....api._internal.indexes.index_fields import IndexField, parse_path
@@ -38,9 +37,7 @@ Selecting: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter
 ValueRange: TypeAlias = tuple[bytes | None, bytes | None]
 
 FLOATS_MAX = RANGES_MAX
-JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
 CONVERTED_TAGS = (IndexValueType.DATE, IndexValueType.DATETIME, IndexValueType.UUID)
-BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
 
 
 def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
@@ -246,7 +243,7 @@ def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limit
     if field.is_typed:
         return [_converted(value, field)]
     value = _folded(value, field)
-    spelled = (BOOLS.get(value) or _number(value)) if infers else None
+    spelled = inferred_value(value) if infers else None
     return [value, spelled] if spelled else [value]
 
 
@@ -299,10 +296,10 @@ def _ranges_from(given: kv_pb2.Range, field: IndexField | None, infers: bool, li
                     None if last is None else _converted(last, field, is_end=True) + zero,
                 )
             ]
-        elif infers and all(_number(each) for each in (start, last) if each is not None):
+        elif infers and all(inferred_number(each) for each in (start, last) if each is not None):
             number = bytes([IndexValueType.NUMBER])
-            high = prefix_end(number) if last is None else _number(last) + zero
-            ranges = [(start, end or TYPED_START), (number if start is None else _number(start), high)]
+            high = prefix_end(number) if last is None else inferred_number(last) + zero
+            ranges = [(start, end or TYPED_START), (number if start is None else inferred_number(start), high)]
         else:
             ranges = [_within_type(start, end)]
     if not (ranges := [(low, high) for low, high in ranges if low is None or high is None or low <= high]):
@@ -354,11 +351,6 @@ def _converted(value: bytes, field: IndexField, *, is_end: bool = False) -> byte
         return encode_index_value(convert_text(value.decode(errors="replace"), field.conversion, field.zone))
     except InvalidRequest as error:
         raise invalid(f"field {field}: {error.message}") from error
-
-
-def _number(text: bytes) -> bytes:
-    """The number that a text spells, encoded; empty if it is none."""
-    return encode_index_value(parse_index_value(TypeName.NUMBER, text.decode())) if JSON_NUMBER.fullmatch(text) else b""
 
 
 def invalid(message: str) -> InvalidRequest:
