@@ -73,8 +73,18 @@ class MemoryBudget:
 
     @property
     def arriving_bytes(self) -> int:
-        """gRPC requests that are being received. Their size is not known yet, so each counts as the largest."""
+        """gRPC requests that are being received, and responses that wait for the client's flow control."""
         return self.total_bytes // 4
+
+    @property
+    def anonymous_call_bytes(self) -> int:
+        """The same for gRPC calls without credentials: health checks, reflection, and the hellos of other nodes."""
+        return self.total_bytes // 16
+
+    @property
+    def grpc_buffer_bytes(self) -> int:
+        """The unparsed input and unwritten output of all gRPC connections."""
+        return self.total_bytes // 8
 
     @property
     def window_bytes(self) -> int:

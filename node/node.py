@@ -6,7 +6,7 @@ passes its own. docs/internals/architecture.md follows three requests through th
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -42,7 +42,7 @@ from .gateway.routing.retries import RetryConfig
 from .indexes.build_quotas import BuildQuotas
 from .indexes.claim_audit import ClaimAudit
 from .indexes.service import IndexService
-from .membership.cluster_membership import ClusterMembership
+from .membership.cluster_membership import ClusterMembership, PeerDeparted
 from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
 from .own_records.saved_tallies import load_tallies
@@ -94,7 +94,7 @@ LEADERSHIP_TRANSFER_S_MAX = 1.5
 DISK_IS_STALLED = "its disk is stalled"
 IS_CUT_OFF = "it has no connection to a majority of any partition's replicas"
 
-NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
+NodeEvent: TypeAlias = ReportChange | PeerDeparted | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
 
 
@@ -150,6 +150,9 @@ class RunningNode:
         """Whether the cluster has a newer topology, which this node can't adopt because its disk is stalled."""
         self.is_draining = False
         """Whether this node refuses new requests because it is stopping."""
+        self._has_finished_requests = False
+        self.startup_ended = asyncio.Event()
+        """Set when this node is ready for the first time, or stops before that."""
         self._planned_copies = 0
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
         self.topology_store = store = TopologyStore(
@@ -344,14 +347,16 @@ class RunningNode:
         """Refuse new requests."""
         if not self.is_draining:
             self.is_draining = True
+            self.startup_ended.set()
             self.scrubber.close()
             self.gateway.watches.close()
             self._log("node_draining", pending_commands=self.replication.admission.pending_commands)
             self._report_readiness()
 
-    async def stop(self) -> None:
-        """Refuse new requests, answer the accepted ones, transfer leaderships, leave gossip, and end all loops.
+    async def stop(self, finish_requests: Callable[[], Awaitable[object]] | None = None) -> None:
+        """Refuse new requests, transfer leaderships, answer the accepted ones, leave gossip, and end all loops.
 
+        The node keeps its connections to other nodes until `finish_requests` returns, because it forwards over them.
         If the call is cancelled, it still ends all loops.
         """
         self.begin_drain()
@@ -360,8 +365,12 @@ class RunningNode:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LEADERSHIP_TRANSFER_S_MAX * self.settings.timeout_factor):
                     await self.replication.transfer_leaderships()
+            if finish_requests is not None:
+                await finish_requests()
+            self._has_finished_requests = True
             await self.replication.admission.drain()
         finally:
+            self._has_finished_requests = True
             await self.membership.gossip.stop(leave=True)
             await self.peering.stop()
             await self.supervisor.stop()
@@ -374,6 +383,11 @@ class RunningNode:
     def is_ready(self) -> bool:
         """Whether this node accepts requests. One that is cut off does, because it still serves stale reads."""
         return self._is_serving and not self.is_draining and not self._is_left_behind
+
+    @property
+    def is_finishing_requests(self) -> bool:
+        """Whether this node is stopping, but can still complete requests."""
+        return self.is_draining and self._is_serving and not self._is_left_behind and not self._has_finished_requests
 
     def reason_not_ready(self) -> str:
         """Why load balancers and clients should send their requests to other nodes; empty if this one can serve."""
@@ -483,9 +497,13 @@ class RunningNode:
         if self.settings.counts_downtime:
             self._downtime.record()
             spawn("downtime", self._downtime.run())
+        self._begin_serving()
+
+    def _begin_serving(self) -> None:
         self._is_serving = True
+        self.startup_ended.set()
         if self.settings.scrub_bytes_per_s:
-            spawn("scrubber", self.scrubber.run())
+            self.supervisor.spawn("scrubber", self.scrubber.run())
         self._report_readiness()
         self._log("node_ready", grpc=self.settings.node.grpc_address, http=self.settings.node.http_address)
 
@@ -519,6 +537,8 @@ class RunningNode:
                     self._connect_to_members()
                 self.rebalancing.wake()
                 self._check_left_behind()
+            case PeerDeparted():
+                self._connect_to_members()
             case DiskHealthChanged():
                 self._handle_disk_health(event)
             case QuorumContactChanged(is_cut_off):
@@ -619,7 +639,7 @@ class RunningNode:
         own = topology.node(self.settings.node.id)
         self.groups.is_vacated = own is not None and own.state is NodeState.VACATED
         if own is not None and own.state is NodeState.REMOVED:
-            self.begin_drain()  # the other nodes refuse its connections, so requests would only fail
+            self.begin_drain()  # the other nodes will refuse its connections, so requests would only fail
         self._connect_to_members()
         self._warn_of_fewer_copies(topology)
 

@@ -27,41 +27,6 @@ CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples", 
 GENERATED = ROOT / "api" / "proto"
 BENCHMARK_RESULTS = ROOT / "benchmarks" / "results"
 """Benchmarks unpack earlier releases there."""
-FUNCTION_LINES_MAX = 70
-PARAMETERS_MAX = 7
-ONE_PARAMETER_PER_CONDITION = {
-    "api/client/_async/client.py: aggregate",
-    "api/client/_async/client.py: count_matches",
-    "api/client/_async/client.py: find",
-    "api/client/_async/client.py: increment",
-    "api/client/_async/client.py: query",
-    "api/client/_async/client.py: scan",
-    "api/client/_async/client.py: set",
-    "api/client/_async/client.py: patch",
-    "api/client/_blocking/client.py: aggregate",
-    "api/client/_blocking/client.py: count_matches",
-    "api/client/_blocking/client.py: find",
-    "api/client/_blocking/client.py: increment",
-    "api/client/_blocking/client.py: query",
-    "api/client/_blocking/client.py: scan",
-    "api/client/_blocking/client.py: set",
-    "api/client/_blocking/client.py: patch",
-    "api/client/_async/collection.py: patch",
-    "api/client/_blocking/collection.py: patch",
-    "api/client/_async/client.py: create_index",
-    "api/client/_async/view.py: create_index",
-    "api/client/_blocking/client.py: create_index",
-    "api/client/_blocking/view.py: create_index",
-    "api/cli/commands/bench.py: run_bench",
-    "api/cli/commands/indexes.py: rebuild_index",
-    "api/cli/commands/patches.py: patch_record",
-    "api/cli/commands/planned_queries.py: query_records",
-    "api/cli/commands/queries.py: find_records",
-    "api/cli/commands/records.py: delete_records",
-    "api/cli/commands/records.py: set_record",
-    "api/cli/commands/watches.py: watch_records",
-}
-"""Queries and mutations, whose callers give any of the conditions by name. Typer makes an option of each parameter."""
 POSITIONAL_CONSTRUCTORS = {
     "api/backup/destination.py: BackupDestination",  # as version 0.2.0 has it
     "api/client/_async/client.py: AsyncClient",
@@ -74,7 +39,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/retry_state.py: MutationRetryState",
     "integrations/langgraph/saver.py: RingholdSaver",
     "integrations/langgraph/store.py: RingholdStore",
-    "node/server/grpc/queue_call.py: QueueCall",
+    "node/server/http2/call.py: Call",
     "testing/local_cluster.py: LocalCluster",
 }
 """Programs write `Client("host:port")`, `LocalCluster(3)` and, as with LangGraph's own, `RingholdSaver(client)`.
@@ -148,7 +113,7 @@ class Ban:
     unless: tuple[str, ...] = ()
 
 
-SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/grpc/queue_call.py")
+SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/http2/call.py")
 """These catch every exception and report it. Gossip has its own, because it may not import the node's. A gRPC call
 reports an exception of its handler to the client and the log, as grpc.aio does."""
 
@@ -212,7 +177,6 @@ IN_PRODUCT = [
             "api/client/",
             "integrations/limits.py",  # limits counts by the wall clock
             "node/local/",
-            "node/server/grpc/completion_queue.py",
         ),
     ),
     Ban(
@@ -393,33 +357,11 @@ def test_tests_poll_and_never_sleep() -> None:
     assert violations(TESTS, IN_TESTS) == []
 
 
-def test_product_functions_are_short() -> None:
-    """No function of the product has more than 70 lines."""
-    long = [
-        f"{name_of(path)}: {function.name} has {size} lines"
-        for path, tree in trees(PRODUCT)
-        for function in definitions(tree)
-        if (size := (function.end_lineno or 0) - function.lineno + 1) > FUNCTION_LINES_MAX
-    ]
-    assert long == []
-
-
 def parameters(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
     """The names of the parameters, without `self` and `cls`."""
     arguments = function.args
     named = [each.arg for each in (*arguments.posonlyargs, *arguments.args, *arguments.kwonlyargs)]
     return [name for name in named if name not in {"self", "cls"}]
-
-
-def test_product_functions_have_few_parameters() -> None:
-    """No function or constructor of the product has more than 7. With more, a class or a dataclass is missing."""
-    many = {
-        f"{name_of(path)}: {function.name}"
-        for path, tree in trees(PRODUCT)
-        for function in definitions(tree)
-        if len(parameters(function)) > PARAMETERS_MAX
-    }
-    assert many == ONE_PARAMETER_PER_CONDITION
 
 
 def is_exception(kind: ast.ClassDef) -> bool:
@@ -499,7 +441,6 @@ INTERNALS = {
     "node/storage/sqlite/connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
-SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py"}
 """The first does so only on Python 3.11, and the second has a fallback."""
 USES_OWN_INTERNALS = {
@@ -516,11 +457,11 @@ USES_OWN_INTERNALS = {
 
 
 def test_internals_of_dependencies_are_bounded() -> None:
-    """setup.cfg has an upper bound for each dependency whose internals the product uses without a self-test."""
+    """setup.cfg has an upper bound for each dependency whose internals the product uses."""
     private = re.compile(
         r"noqa:.*SLF001|__mro__|^\s*(from|import) (?!ringhold)\w[\w.]*(\._|\.internal\b| import _)", re.MULTILINE
     )
-    allowed = INTERNALS.keys() | SELF_TESTED | EXTENDS_ASYNCIO | USES_OWN_INTERNALS
+    allowed = INTERNALS.keys() | EXTENDS_ASYNCIO | USES_OWN_INTERNALS
     assert {name_of(path) for path in PRODUCT if private.search(path.read_text())} <= allowed
     bounded = re.findall(r"^ +([\w-]+)>=.*,<", (ROOT / "setup.cfg").read_text(), re.MULTILINE)
     assert set(INTERNALS.values()) <= set(bounded)

@@ -72,7 +72,7 @@ def page_rows(folder: Path, stored: int, stack: ExitStack) -> Iterator[Compariso
 def server_rows(folder: Path, stack: ExitStack) -> Iterator[Comparison]:
     """One cluster for each gRPC server."""
     cases: dict[str, list[CountedCase]] = {name: [] for name in H2LOAD_ROWS}
-    for system, server in ((WITH, "completion-queue"), (WITHOUT, "aio")):
+    for system, server in ((WITH, "nghttp2"), (WITHOUT, "aio")):
         cluster = stack.enter_context(Cluster(folder / server, ENGINE, options=("--grpc-server", server)))
         cluster.wait_until_ready()
         gateway = stack.enter_context(closing(Gateway(cluster.addresses[0])))
@@ -81,4 +81,4 @@ def server_rows(folder: Path, stack: ExitStack) -> Iterator[Comparison]:
         for name, (_, workload_of, _) in H2LOAD_ROWS.items():
             cases[name].append(CountedCase(system, workload_of(workloads, IN_FLIGHT), cluster))
     for name, (title, _, _) in H2LOAD_ROWS.items():
-        yield Comparison(name, f"Completion queue: {title}", cases[name])
+        yield Comparison(name, f"nghttp2 server: {title}", cases[name])

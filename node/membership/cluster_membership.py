@@ -1,6 +1,7 @@
 """Builds the parts that know which nodes there are, and stops the node if others know it better than its disk does."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from ...api._internal.proximity import Proximity
 from ...gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
@@ -9,7 +10,7 @@ from ...gossip.core.member import Member, MemberState
 from ...gossip.core.membership import Membership
 from ...gossip.core.wire import encode
 from ...gossip.ports import GossipTransport as GossipExchange
-from ...ring.topology import NodeState, Topology
+from ...ring.topology import NodeRecord, NodeState, Topology
 from ..context import NodeContext
 from ..own_records.known_members import KnownMembers, load_known_members
 from ..own_records.reported_positions import ReportedPosition, ReportedPositions
@@ -27,6 +28,15 @@ from .identity import own_member
 from .identity_conflict import conflict_with_member, conflict_with_reported_position
 from .topology_follower import TopologyFollower
 
+DEPARTURE_S = 5.0
+"""How long the links to a decommissioned node stay open after its removal. It learns of that within a second, sends its
+clients elsewhere, and needs the links for the requests that it has accepted."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerDeparted:
+    """`peer_addresses` no longer includes a decommissioned node."""
+
 
 class ClusterMembership:
     """Gossip, creating or joining a cluster, and following its topology. `publish` gets changes of other members."""
@@ -38,7 +48,7 @@ class ClusterMembership:
         progress: EngineProgress,
         exchange: GossipExchange,
         pin_level: PinLevel,
-        publish: Callable[[ReportChange], None],
+        publish: Callable[[ReportChange | PeerDeparted], None],
     ) -> None:
         settings, engine, store, clock = context.settings, context.engine, context.topology_store, context.clock
         self._context = context
@@ -61,6 +71,8 @@ class ClusterMembership:
         )
         self.round_trips: dict[str, Histogram] = {}
         """By id, for each other node of the topology that is not REMOVED."""
+        self._leaving: set[str] = set()
+        self._departing: dict[str, PeerAddress] = {}
         self.proximity = Proximity()
         self.gossip = GossipAgent(
             membership=membership,
@@ -110,6 +122,7 @@ class ClusterMembership:
 
     def adopt(self, topology: Topology) -> None:
         """Tell gossip which nodes belong to the cluster, and forget those that are REMOVED."""
+        self._note_departures(topology)
         removed = [node.id for node in topology.nodes if node.state is NodeState.REMOVED]
         self.gossip.adopt_topology(topology.epoch, {node.id for node in topology.nodes}.difference(removed))
         for node_id in removed:
@@ -118,21 +131,38 @@ class ClusterMembership:
         peers = (node.id for node in topology.nodes if node.id != self._node_id and node.state is not NodeState.REMOVED)
         self.round_trips = {peer: self.round_trips.get(peer) or Histogram() for peer in peers}
 
+    def _note_departures(self, topology: Topology) -> None:
+        others = [node for node in topology.nodes if node.id != self._node_id]
+        for node in others:
+            if node.state is NodeState.REMOVED and node.id in self._leaving:
+                self._departing[node.id] = self._address_of(node)
+                self._context.supervisor.spawn("departure", self._end_departure(node.id))
+        self._leaving = {node.id for node in others if node.state is NodeState.LEAVING}
+
+    async def _end_departure(self, node_id: str) -> None:
+        await self._context.clock.sleep(DEPARTURE_S)
+        del self._departing[node_id]
+        self._publish(PeerDeparted())
+
     def _record_round_trip(self, node_id: str, seconds: float) -> None:
         if node_id in self.round_trips:
             self.round_trips[node_id].observe(seconds)
             self.proximity.record(node_id, seconds)
 
     def peer_addresses(self, topology: Topology) -> dict[str, PeerAddress]:
-        """Where the other nodes of the topology are that are not REMOVED, by id."""
-        addresses = {}
-        for node in topology.nodes:
-            if node.id != self._node_id and node.state is not NodeState.REMOVED:
-                # After a restart elsewhere, gossip knows newer addresses than the topology.
-                member = self.gossip.member(node.id)
-                known = member.node if member and not member.is_unseen else node
-                addresses[node.id] = PeerAddress(grpc=known.grpc_address, http=known.http_address, name=node.name)
-        return addresses
+        """Where the other nodes of the topology are that are not REMOVED or have only just left, by id."""
+        addresses = {
+            node.id: self._address_of(node)
+            for node in topology.nodes
+            if node.id != self._node_id and node.state is not NodeState.REMOVED
+        }
+        return addresses | self._departing
+
+    def _address_of(self, node: NodeRecord) -> PeerAddress:
+        # After a restart elsewhere, gossip knows newer addresses than the topology.
+        member = self.gossip.member(node.id)
+        known = member.node if member and not member.is_unseen else node
+        return PeerAddress(grpc=known.grpc_address, http=known.http_address, name=node.name)
 
     def _handle_event(self, event: GossipEvent | OldDiskReported) -> None:  # noqa: C901 - one case for each event
         supervisor = self._context.supervisor

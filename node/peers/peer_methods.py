@@ -27,6 +27,10 @@ class PeerMethod(StrEnum):
     SNAPSHOT = "Snapshot"
 
 
+def is_peer_method(path: str) -> bool:
+    return path.startswith(f"/{SERVICE}/")
+
+
 def peer_service(methods: Mapping[PeerMethod, AcceptStream]) -> grpc.GenericRpcHandler:
     """The service for a gRPC server."""
 

@@ -118,6 +118,7 @@ async def run_once(
         stack.callback(folder.close)
         folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
         server = make_grpc_server(config.limits, config.grpc_server, config.memory)
+        stack.push_async_callback(server.stop, None)  # releases the port if the start fails
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
         cluster_secrets = open_cluster_secrets(config)
@@ -142,14 +143,14 @@ async def run_once(
             config, opened, checks, exchange, health, note_damage_and_fail, is_embedded=embedding is not None
         )
         ports = BoundPorts(server, listeners)
-        direct, peer_server = await start_servers(node, opened.engine, checks, config, ports, stack, link)
+        servers = await start_servers(node, opened.engine, checks, config, ports, stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
         if first_users is not None:
             warn = event_log(get_logger("node").warning)
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:
-            await node.start(peer_server)
+            await node.start(servers.peer_server)
             freeze_existing_objects()
             make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
             if link is not None:
@@ -158,5 +159,5 @@ async def run_once(
                 node.supervisor.spawn("announcement", embedding.announce(node))
             await result.stop_requested.wait()
         finally:
-            await drain(node, server, direct, config.drain_timeout_s)
+            await drain(node, servers, config.drain_timeout_s)
     return result

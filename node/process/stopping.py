@@ -5,15 +5,13 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
-import grpc
-
 from ..config import NodeConfig
 from ..datadir.folder import DataFolder
 from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock
 from ..runtime.signals import stop_signals
-from ..server.direct.front import DirectFront
+from ..server.http2.server import Http2Server, wait_until
 from ..shutdown.kubernetes import KubernetesPolicy
 from ..shutdown.policy import StopAction, parse_pod_name
 from ..shutdown.shutdown import (
@@ -26,6 +24,13 @@ from ..shutdown.shutdown import (
     StopSignals,
 )
 from .pod import stateful_set_api
+from .servers import RunningServers
+
+REQUESTS_SHARE = 0.75
+"""The part of `drain_timeout_s` in which accepted requests may finish."""
+
+LAST_RESPONSES_S_MAX = 0.25
+"""How long gRPC clients have to read the last responses and disconnect. One that only watches health never does."""
 
 LIBRARY_TASKS_S_MAX = 0.5
 """How long the process waits at its end for the tasks of libraries."""
@@ -79,14 +84,35 @@ def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
     return KubernetesPolicy(name[1], stateful_set_api(config, clock))
 
 
-async def drain(node: RunningNode, server: grpc.aio.Server, direct: DirectFront, drain_timeout_s: float) -> None:
-    """Report the node as not ready, complete the accepted requests, and stop, within about `drain_timeout_s`."""
+async def drain(node: RunningNode, servers: RunningServers, drain_timeout_s: float) -> None:
+    """Report the node as not ready, send its clients elsewhere, answer their requests, and stop.
+
+    This takes about `drain_timeout_s` at most.
+    """
     node.begin_drain()
+    requests_s = drain_timeout_s * REQUESTS_SHARE
     try:
-        async with asyncio.timeout(drain_timeout_s):
-            await asyncio.gather(server.stop(drain_timeout_s / 2), direct.stop(drain_timeout_s / 2), node.stop())
+        async with asyncio.timeout(drain_timeout_s), asyncio.TaskGroup() as tasks:
+            finishing = tasks.create_task(finish_requests(servers, requests_s))
+            # Other nodes keep streams on the gRPC port for as long as they forward to this node, or answer it.
+            is_aio = not isinstance(servers.grpc_server, Http2Server)
+            if is_aio:  # it can send GOAWAY only as a part of its stop
+                tasks.create_task(servers.grpc_server.stop(requests_s))
+            await node.stop(lambda: asyncio.shield(finishing))
+            await servers.grpc_server.stop(LAST_RESPONSES_S_MAX)
     except TimeoutError:
         get_logger("node").warning("drain_timed_out", timeout_s=drain_timeout_s)
+        await servers.grpc_server.stop(None)
+
+
+async def finish_requests(servers: RunningServers, timeout_s: float) -> None:
+    """Return when no request of a client runs and no more can arrive, or after `timeout_s`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s), asyncio.TaskGroup() as tasks:
+            tasks.create_task(servers.direct.stop(timeout_s))
+            if isinstance(servers.grpc_server, Http2Server):
+                await servers.grpc_server.drain()
+            await wait_until(lambda: not servers.dispatcher.counters.in_flight)
 
 
 async def wait_for_library_tasks() -> None:

@@ -1,16 +1,9 @@
-"""The event loop of a node: asyncio's, which can also poll sources of events that have no file descriptor."""
+"""The event loop of a node: asyncio's, which also measures its idle time and lets expensive requests take turns."""
 
 import asyncio
 import selectors
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
-
-Poll: TypeAlias = Callable[[bool], bool]
-"""Called once in each iteration of the loop. The argument is whether the loop has nothing else to do and will wait.
-
-Returns whether it has scheduled callbacks, so that the loop must not wait.
-"""
 
 GIVE_WAY_S_MAX = 0.001
 """See `next_idle_slice`. Higher: a busy node answers short requests sooner, and long reads later."""
@@ -22,20 +15,15 @@ iterations, so a single slice in each would leave queries a few percent of its t
 """
 
 
-class PollingSelector(selectors.DefaultSelector):
-    """The system's selector. Polls other sources before it looks for events of files and sockets."""
+class TimingSelector(selectors.DefaultSelector):
+    """The system's selector, which adds up the time that it waits for events."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         super().__init__()
         self._now = now
-        self.polls: list[Poll] = []
         self.idle_s = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        is_idle = timeout is None or timeout > 0
-        for poll in self.polls:
-            if poll(is_idle):
-                timeout = 0
         if timeout == 0:
             return super().select(timeout)
         began_at = self._now()
@@ -71,29 +59,23 @@ class Turns:
 
 
 class NodeEventLoop(asyncio.SelectorEventLoop):
-    """asyncio's event loop with a PollingSelector."""
+    """asyncio's event loop with a TimingSelector."""
 
     time = staticmethod(time.monotonic)  # as in asyncio, but without a method around it: a slice reads it at each step
 
     def __init__(self) -> None:
-        self._polling_selector = PollingSelector(self.time)
-        super().__init__(self._polling_selector)
+        self._timing_selector = TimingSelector(self.time)
+        super().__init__(self._timing_selector)
         self.turns = Turns(self)
 
     @property
     def idle_s(self) -> float:
-        return self._polling_selector.idle_s
+        return self._timing_selector.idle_s
 
     @property
     def has_ready_callbacks(self) -> bool:
         """Besides the one that is running. If asyncio no longer tells, long reads give way for one iteration."""
         return bool(getattr(self, "_ready", False))
-
-    def add_poll(self, poll: Poll) -> None:
-        self._polling_selector.polls.append(poll)
-
-    def remove_poll(self, poll: Poll) -> None:
-        self._polling_selector.polls.remove(poll)
 
 
 def idle_s() -> float:

@@ -4,15 +4,25 @@ A front makes a `Caller`, and has it admitted before it receives the request. Th
 `stream` or `watch`, which apply the limits, the rights, the deadline, the audit log and the metrics.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import aclosing, closing, contextmanager
+from contextlib import aclosing, closing, contextmanager, suppress
 from functools import partial
 from math import inf
-from typing import Any, TypeAlias, cast, overload
+from typing import Any, Protocol, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
 
-from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, Reason, RingholdError, cluster_mismatch, error_for
+from ...api.errors import (
+    CLUSTER_ID_KEY,
+    InvalidRequest,
+    Overloaded,
+    Reason,
+    RingholdError,
+    Unavailable,
+    cluster_mismatch,
+    error_for,
+)
 from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
@@ -38,8 +48,25 @@ RESPONSE_MARGIN_RATIO = 0.1
 SMALL_REQUEST_BYTES_MAX = 16 * KIB
 """The fields of a larger request are counted first: parsing can't be sliced, and takes up to 30 times its size."""
 
+START_WAIT_S_MAX = 10.0
+START_WAIT_RATIO = 0.8
+"""A stock client's call waits this share of its timeout for a starting node, at most START_WAIT_S_MAX. The rest is for
+the request itself, or for a retry at another node."""
+
 Release: TypeAlias = Callable[..., None]
 """Gives back a part of the limits. It ignores its arguments."""
+
+
+class Lifecycle(Protocol):
+    """What lets a node serve stock clients while `check_ready` refuses all others, which try another node."""
+
+    @property
+    def startup_ended(self) -> asyncio.Event:
+        """Set when the node is ready for the first time, or stops before that."""
+
+    @property
+    def is_finishing_requests(self) -> bool:
+        """Whether the node is stopping, but can still complete requests."""
 
 
 class Dispatcher:
@@ -57,7 +84,11 @@ class Dispatcher:
         limits: Limits,
         clock: Clock,
         supervisor: Supervisor,
+        lifecycle: Lifecycle | None = None,
     ) -> None:
+        self.is_starting = lifecycle is not None
+        """Whether a gRPC call may need `wait_for_start`."""
+        self._lifecycle = lifecycle
         self.handlers = handlers
         self.counters = CallCounters(UnreadAnswers(limits.unread_answer_bytes_max))
         self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
@@ -76,9 +107,35 @@ class Dispatcher:
         """Have `call` pass a sample of its requests, and the slow ones, to an observer."""
         self._observer, self._until_sample, self._observed_from_s = observer, 1, observer.ended_from_s
 
+    async def wait_for_start(self, caller: Caller, timeout_s: float | None) -> None:
+        """Hold a stock client's call until the node is ready, for a limited time. `admit` then decides."""
+        assert self._lifecycle is not None
+        ended = self._lifecycle.startup_ended
+        self.is_starting = not ended.is_set()
+        if not self.is_starting or not caller.is_stock_client:
+            return
+        if self.counters.in_flight >= self._limits.requests_in_flight_max:
+            return
+        wait_s = START_WAIT_S_MAX if timeout_s is None else min(START_WAIT_S_MAX, START_WAIT_RATIO * timeout_s)
+        self.counters.in_flight += 1
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await ended.wait()
+        finally:
+            self.counters.in_flight -= 1
+
+    def _serves_while_stopping(self, caller: Caller) -> bool:
+        """A stock client gets GOAWAY instead of a refusal, so the node answers what was sent before that arrived."""
+        return self._lifecycle is not None and self._lifecycle.is_finishing_requests and caller.is_stock_client
+
     def admit(self, method: Method, caller: Caller) -> None:
         """Identify a caller. Raises RingholdError, for the front to count, if every request of it would be refused."""
-        self._check_ready()
+        try:
+            self._check_ready()
+        except Unavailable:
+            if not self._serves_while_stopping(caller):
+                raise
         for key, value in caller.headers:
             if key == CLUSTER_ID_KEY and value != self._accepted_cluster_id:
                 if value != (cluster_id := self._cluster_id()):  # P10
@@ -134,7 +191,11 @@ class Dispatcher:
                 lane = wanted
 
             # Time has passed since `admit`: the node may be stopping by now, and the rules may have changed.
-            self._check_ready()
+            try:
+                self._check_ready()
+            except Unavailable:
+                if not self._serves_while_stopping(caller):
+                    raise
             self._access.identify(method, caller)
             if unread.bytes:
                 unread.check(caller.name)

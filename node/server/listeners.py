@@ -22,7 +22,8 @@ def bind(address: str, server: str) -> list[socket.socket]:
 
     Raises AddressUnavailable if one of them is in use, or if there is none. `server` names the server in the message.
     """
-    host, port = parse_address(address)
+    has_any_port = address.endswith(":0")  # as in gRPC, the system then chooses one
+    host, port = (address.removesuffix(":0"), 0) if has_any_port else parse_address(address)
     listeners: list[socket.socket] = []
     with ExitStack() as bound:
         try:

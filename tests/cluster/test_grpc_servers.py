@@ -13,7 +13,7 @@ pytestmark = pytest.mark.long
 def test_both_grpc_servers_in_one_cluster(tmp_path: Path) -> None:
     """They serve the same clients, connect to each other, and stop cleanly."""
     nodes = node_processes(tmp_path, 3)
-    for node, implementation in zip(nodes, ("aio", "completion-queue", "aio"), strict=True):
+    for node, implementation in zip(nodes, ("aio", "completion-queue", "nghttp2"), strict=True):
         node.environment = {"RINGHOLD_GRPC_SERVER": implementation}
     with running_nodes(nodes):
         clients = [Client([node.grpc]) for node in nodes]

@@ -13,8 +13,8 @@ from support.skips import skip_without
 @pytest.mark.parametrize(
     "server_and_hosts",
     [
-        pytest.param("completion-queue 10.83.1.1 10.83.1.1", marks=pytest.mark.long),
-        pytest.param("completion-queue [fd83::1] [fd83::1]", marks=pytest.mark.exhaustive),
+        pytest.param("nghttp2 10.83.1.1 10.83.1.1", marks=pytest.mark.long),
+        pytest.param("nghttp2 [fd83::1] [fd83::1]", marks=pytest.mark.exhaustive),
         pytest.param("aio 0.0.0.0 10.83.1.1 [fd83::1] 10.83.1.9", marks=pytest.mark.exhaustive),
     ],
 )

@@ -18,7 +18,7 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[Node
     """Two clusters of one node, with different records and gRPC servers."""
     folder: Path = tmp_path_factory.mktemp("clusters")
     nodes = [*node_processes(folder / "one", 1), *node_processes(folder / "two", 1)]
-    for node, implementation in zip(nodes, ("aio", "completion-queue"), strict=True):
+    for node, implementation in zip(nodes, ("aio", "nghttp2"), strict=True):
         node.environment = {"RINGHOLD_GRPC_SERVER": implementation}
     with running_nodes(nodes):
         for node in nodes:

@@ -19,7 +19,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("server", ["completion-queue", pytest.param("aio", marks=pytest.mark.long)])
+@pytest.mark.parametrize("server", ["nghttp2", pytest.param("aio", marks=pytest.mark.long)])
 def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -> None:
     """Until then it reports changes and progress. Of the watches of a client, only those end that have lost a right."""
     with running_nodes(node_processes(tmp_path, 1, ["--grpc-server", server])) as (node,):

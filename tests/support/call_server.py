@@ -27,7 +27,7 @@ from ringhold.ring.topology import NO_ACCESS_RULES
 from .direct import RawDirect, direct_server
 
 Front = GrpcImplementation | Literal["direct"]
-FRONTS = ("completion-queue", "direct")
+FRONTS = ("nghttp2", "direct")
 
 SERVICE = "test.KV"
 CLUSTER_ID = "0123456789abcdef"
@@ -92,7 +92,7 @@ async def call_server(
     answer: Answer,
     limits: Limits | None = None,
     check_ready: Callable[[], None] = always_ready,
-    implementation: Front = "completion-queue",
+    implementation: Front = "nghttp2",
     watches: Any = None,
 ) -> AsyncIterator[CallServer]:
     """Run `answer` behind everything that the server does for each call."""

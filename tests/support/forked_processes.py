@@ -20,7 +20,6 @@ IMPORTED = [
     "ringhold.node.cli.settings",
     "ringhold.node.cli.app",
     "ringhold.node.process.supervision",
-    "ringhold.node.server.grpc.queue_server",
     "ringhold.api.client._blocking.client",
     "ringhold.api.backup.restoring",
 ]

@@ -8,7 +8,8 @@ from typing import Any, TypeAlias
 import grpc
 
 from ringhold.api._internal.wire.channels import Options
-from ringhold.node.server.grpc.queue_server import CompletionQueueServer
+from ringhold.node.server.http2.config import Http2Config
+from ringhold.node.server.http2.server import Http2Server
 
 SERVICE = "test.Conformance"
 
@@ -21,7 +22,25 @@ def make_aio_server(options: Options) -> grpc.aio.Server:
     return grpc.aio.server(options=options)
 
 
-SERVERS: Mapping[str, MakeServer] = {"aio": make_aio_server, "completion-queue": CompletionQueueServer}
+def make_http2_server(options: Options = ()) -> Http2Server:
+    """The default server, with the settings that correspond to these options of grpcio."""
+    fields = {
+        "grpc.max_receive_message_length": ("anonymous_message_bytes_max", 1),
+        "grpc.max_connection_age_ms": ("age_s", 0.001),
+        "grpc.keepalive_time_ms": ("ping_after_s", 0.001),
+        "grpc.keepalive_timeout_ms": ("ping_timeout_s", 0.001),
+    }
+    settings = {fields[name][0]: value * fields[name][1] for name, value in options if name in fields}
+    return Http2Server(Http2Config(**settings))
+
+
+SERVERS: Mapping[str, MakeServer] = {"aio": make_aio_server, "nghttp2": make_http2_server}
+
+
+def add_tls_port(server: grpc.aio.Server, address: str, tls: Any) -> int:
+    """Listen with the credentials of a `NodeTls`."""
+    credentials = tls.grpc_context if isinstance(server, Http2Server) else tls.server_credentials()
+    return server.add_secure_port(address, credentials)
 
 
 @dataclass

@@ -11,6 +11,7 @@ import grpc
 from aiohttp import ClientSession, ClientWebSocketResponse, WSCloseCode, WSMessage, WSMsgType, web
 from support.cluster_secrets import authenticator
 from support.events import ignore_log
+from support.grpc_servers import add_tls_port, make_http2_server
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -33,7 +34,6 @@ from ringhold.node.peers.raft_websocket import RAFT_PATH
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
 
@@ -183,13 +183,10 @@ async def start(
     requests, raft = RecordingHandler[Frame](), RecordingHandler[RaftFrame]()
     snapshots = SwitchableSnapshots()
     transport.start(PeerHandlers(requests, raft, snapshots))
-    server = CompletionQueueServer([("grpc.so_reuseport", 0)])
+    server = make_http2_server([("grpc.so_reuseport", 0)])
     server.add_generic_rpc_handlers((transport.service(),))
     tls, own_address = secrets.tls, f"127.0.0.1:{ports[0]}"
-    if tls is None:
-        grpc_port = server.add_insecure_port(own_address)
-    else:
-        grpc_port = server.add_secure_port(own_address, tls.server_credentials())
+    grpc_port = server.add_insecure_port(own_address) if tls is None else add_tls_port(server, own_address, tls)
     await server.start()
     runner, http_address = await serve_http([transport.route()], ports[1], tls.server_context if tls else None)
     return Peer(

@@ -22,6 +22,7 @@ class Caller(msgspec.Struct):
     has_gone: Callable[[], bool]
     session_id: bytes = b""
     """Only if the token is from the cookie of the console."""
+    is_grpc: bool = False
 
     permissions: Permissions | None = None
     """Set by `AccessControl.identify`. None if the cluster has no users."""
@@ -43,6 +44,11 @@ class Caller(msgspec.Struct):
     def refusals(self) -> int:
         """How often the client says that this call was refused as OVERLOADED."""
         return number_in({name: str(value) for name, value in self.headers if name == REFUSALS_KEY}, REFUSALS_KEY) or 0
+
+    @property
+    def is_stock_client(self) -> bool:
+        """Whether it is a gRPC client other than Ringhold's own, and so may not try another node after a refusal."""
+        return self.is_grpc and not self.release and not self.is_earlier_client
 
     @property
     def is_earlier_client(self) -> bool:

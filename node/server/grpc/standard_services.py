@@ -1,5 +1,6 @@
 """The standard gRPC services, for orchestrators and tools such as grpcurl and ghz: health checks and reflection."""
 
+import asyncio
 from typing import Any, cast
 
 import grpc
@@ -8,32 +9,51 @@ from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import Default, DescriptorPool
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from grpc_health.v1.health import aio
+from grpc_health.v1.health_pb2 import HealthCheckResponse as Health
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from ..methods import SERVICES
 
 HEALTH = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
+CHECKED_SERVICES = ("", *SERVICES)
 REFLECTION_V1_FILE = "grpc/reflection/v1/reflection.proto"
 REFLECTION = ("grpc.reflection.v1.ServerReflection", reflection.SERVICE_NAME)
 """The two versions differ only in their package. The library has only v1alpha, and newer tools ask only for v1."""
 
 
-class HealthService(aio.HealthServicer):
-    """grpc.health.v1.Health. All services of a node have the same status; "" stands for the whole node."""
+class HealthService(health_pb2_grpc.HealthServicer):
+    """grpc.health.v1.Health. All services of a node have the same status; "" stands for the whole node.
 
-    _status: int
+    The library's implementation holds a lock while it writes, so one client that does not read would stop all updates.
+    """
+
+    def __init__(self) -> None:
+        self._status: Health.ServingStatus = Health.NOT_SERVING
+        self._changed = asyncio.Event()
 
     async def set_ready(self, ready: bool) -> None:
         """Set the status for new requests, and notify clients that watch it."""
-        self._status = health_pb2.HealthCheckResponse.SERVING if ready else health_pb2.HealthCheckResponse.NOT_SERVING
-        for service in ("", *SERVICES):
-            await self.set(service, self._status)
+        self._status = Health.SERVING if ready else Health.NOT_SERVING
+        self._changed.set()
+        self._changed.clear()
+
+    def _status_of(self, service: str) -> "Health.ServingStatus":
+        return self._status if service in CHECKED_SERVICES else Health.SERVICE_UNKNOWN
+
+    async def Check(self, request: Any, context: Any) -> Health:  # noqa: N802 - the name is the protocol's
+        if request.service not in CHECKED_SERVICES:
+            await context.abort(grpc.StatusCode.NOT_FOUND, "")
+        return Health(status=self._status)
+
+    async def Watch(self, request: Any, context: Any) -> None:  # noqa: N802 - the name is the protocol's
+        while True:
+            status = self._status_of(request.service)
+            await context.write(Health(status=status))
+            while self._status_of(request.service) == status:
+                await self._changed.wait()
 
     async def List(self, _request: object, _context: object) -> Any:  # noqa: N802 - the name is the protocol's
-        """Implemented here because the library lacks this method and would log a traceback for each request."""
-        status = health_pb2.HealthCheckResponse(status=cast("Any", self._status))
-        statuses = dict.fromkeys(("", *SERVICES), status)
+        statuses = dict.fromkeys(CHECKED_SERVICES, Health(status=self._status))
         return health_pb2.HealthListResponse(statuses=statuses)  # type: ignore[attr-defined] # the stubs are older
 
 
@@ -78,7 +98,6 @@ def reflection_v1_file() -> FileDescriptorProto:
 async def add_standard_services(server: grpc.aio.Server) -> HealthService:
     """Add health and reflection to a server. The node is reported as not ready until `HealthService.set_ready`."""
     health = HealthService()
-    await health.set_ready(False)
     health_pb2_grpc.add_HealthServicer_to_server(health, server)
     symbols = cast("DescriptorPool", SymbolPool(Default()))
     describe = grpc.stream_stream_rpc_method_handler(

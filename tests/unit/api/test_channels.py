@@ -177,7 +177,7 @@ async def test_all_channels_and_servers_detect_dead_connections_within_seconds()
 
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(server_notices("aio"))
-        tasks.create_task(server_notices("completion-queue"))
+        tasks.create_task(server_notices("nghttp2"))
         for options in (
             channel_options(ClientConfig()),
             peer_channel.CHANNEL_OPTIONS,
@@ -186,7 +186,7 @@ async def test_all_channels_and_servers_detect_dead_connections_within_seconds()
             tasks.create_task(caller_notices(options))
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 async def test_the_server_answers_any_number_of_pings(implementation: GrpcImplementation) -> None:
     """gRPC's own clients send many while they measure a connection that the server has no data for."""
     preface, settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))

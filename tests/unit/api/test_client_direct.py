@@ -75,7 +75,7 @@ class Node:
 async def node() -> AsyncIterator[Node]:
     node = Node()
     async with (
-        serving(node.dispatcher("grpc"), Limits(), "completion-queue") as (_, node.address),
+        serving(node.dispatcher("grpc"), Limits(), "nghttp2") as (_, node.address),
         direct_server(node.direct) as node.served,
     ):
         node.http_address = f"127.0.0.1:{node.served.port}"
@@ -361,9 +361,7 @@ def test_a_signal_ends_a_call_in_the_middle_of_a_frame(error: type[BaseException
     thread.start()
 
     async def start() -> None:
-        _, node.address = await stack.enter_async_context(
-            serving(node.dispatcher("grpc"), Limits(), "completion-queue")
-        )
+        _, node.address = await stack.enter_async_context(serving(node.dispatcher("grpc"), Limits(), "nghttp2"))
         node.http_address = f"127.0.0.1:{(await stack.enter_async_context(direct_server(node.direct))).port}"
 
     def handler(*_) -> None:

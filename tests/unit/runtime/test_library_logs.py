@@ -15,6 +15,7 @@ import grpc
 import pytest
 import structlog
 from support.cluster_secrets import gossip_routes
+from support.grpc_servers import make_http2_server
 from support.network_peers import peers, serve_http
 
 from ringhold.gossip.core.wire import ROUTES
@@ -23,7 +24,6 @@ from ringhold.node.logs import configure_logs, get_logger
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.library_logs import LibraryLogFilter
 from ringhold.node.runtime.log_limit import INTERVAL_S_MAX, KEYS_MAX, LogRateLimit
-from ringhold.node.server.grpc.queue_server import CompletionQueueServer
 from ringhold.node.server.grpc.standard_services import add_standard_services
 
 CHUNKED = b"POST /gossip/v1/ping HTTP/1.1\r\nHost: x\r\nRinghold-Cluster: c\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -90,7 +90,7 @@ async def test_invalid_input_on_any_port_is_logged_briefly(logs: io.StringIO) ->
 
 async def test_malformed_message_is_logged_in_one_line(logs: io.StringIO) -> None:
     """A message that generated code parses, such as those of the health service."""
-    server = CompletionQueueServer()
+    server = make_http2_server()
     await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

@@ -50,13 +50,13 @@ async def test_http_connections_without_a_request(monkeypatch: pytest.MonkeyPatc
             assert await reader.readuntil(b"live\n")
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 @pytest.mark.parametrize("beginning", [b"", b"PRI * HTTP/2.0"])
 async def test_grpc_connections_without_a_handshake(
     monkeypatch: pytest.MonkeyPatch, implementation: GrpcImplementation, beginning: bytes
 ) -> None:
     """They are closed."""
-    monkeypatch.setattr(servers, "HANDSHAKE_MS_MAX", 200)
+    monkeypatch.setattr(servers, "HANDSHAKE_S_MAX", 0.2)
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse()

@@ -77,7 +77,7 @@ async def test_status_is_served_while_writes_are_refused(front: Front, monkeypat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("front", ["completion-queue", "aio"])
+@pytest.mark.parametrize("front", ["nghttp2", "aio"])
 async def test_grpc_refuses_before_it_receives(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a call is counted, and freed without the garbage collector. A tiny write may wait behind another."""
     served: list[bytes] = []

@@ -43,7 +43,7 @@ async def reasons_for(requests, token):
     """The reason for which a node with users refuses each encoded request."""
     reasons = []
     async with rest_node(rules=RULES) as node:
-        server = make_grpc_server(Limits(), "completion-queue")
+        server = make_grpc_server(Limits(), "nghttp2")
         server.add_generic_rpc_handlers(node.services)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()

@@ -14,7 +14,6 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.gateway.watch.core.selections import Selection
 from ringhold.node.server import watch_call
-from ringhold.node.server.grpc import queue_call
 from ringhold.node.server.methods import KV, METHODS
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
@@ -45,7 +44,7 @@ async def wait_for_requests(served: CallServer, in_flight: int, overloaded: int)
     await poll_until(have_arrived)
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 async def test_unread_answers_are_limited(implementation: GrpcImplementation) -> None:
     """They count as in flight. More requests are refused without being processed. Other clients are served."""
     large = LargeAnswers()
@@ -62,14 +61,13 @@ async def test_unread_answers_are_limited(implementation: GrpcImplementation) ->
         assert served.calls.counters.unread_answers.bytes == 0
 
 
-async def test_many_small_answers_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They count as soon as many have not left."""
-    monkeypatch.setattr(queue_call, "UNSENT_ANSWERS_MAX", 50)
+async def test_many_small_answers_are_limited_in_aio() -> None:
+    """The default server counts them by itself; see http2/test_limits.py."""
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse(value=b"small")
 
-    async with call_server(answer, Limits(unread_answer_bytes_max=640 * KIB)) as served:
+    async with call_server(answer, Limits(unread_answer_bytes_max=640 * KIB), implementation="aio") as served:
         with UnreadingClient(served.address, window_bytes=0) as client:
             client.ask(f"/{SERVICE}/Get", REQUEST, 200)
 
@@ -96,16 +94,6 @@ async def test_answers_that_are_ready_at_once_are_limited() -> None:
             await wait_for_requests(served, in_flight=20, overloaded=0)
             gate.set()
             await wait_for_requests(served, in_flight=ANSWERS_KEPT, overloaded=20 - ANSWERS_KEPT)
-
-
-async def test_a_call_whose_answer_is_never_read_is_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connection stays open, as long as the client answers pings."""
-    monkeypatch.setattr(queue_call, "UNREAD_S_MAX", 0.05)
-    async with call_server(LargeAnswers().answer, LIMITS) as served:
-        with UnreadingClient(served.address, window_bytes=0) as client:
-            client.ask(f"/{SERVICE}/Get", REQUEST, 1)
-            await asyncio.to_thread(client.wait_for_reset)
-        await wait_for_requests(served, in_flight=0, overloaded=0)
 
 
 @pytest.mark.parametrize(("kind", "error"), [("get", Overloaded), ("delete", InDoubt)])
@@ -148,7 +136,7 @@ class EndlessWatch:
         return kv_pb2.WatchResponse(token=bytes(100 * KIB))
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 async def test_a_watch_that_is_not_read_is_ended(
     implementation: GrpcImplementation, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,6 @@ from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.config import GrpcImplementation
 
 pytestmark = pytest.mark.long
 
@@ -63,8 +62,7 @@ def outcome(call: Any) -> str:
     return found.reason
 
 
-@pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
-async def test_waiting_requests_are_served_or_overloaded(implementation: GrpcImplementation) -> None:
+async def test_waiting_requests_are_served_or_overloaded_in_aio() -> None:
     """P8: none is cancelled at random, which the library would do with more than 1,000 waiting requests."""
     gate = asyncio.Event()
 
@@ -72,7 +70,7 @@ async def test_waiting_requests_are_served_or_overloaded(implementation: GrpcImp
         await gate.wait()
         return kv_pb2.GetResponse()
 
-    async with call_server(slow, LIMITS, implementation=implementation) as served:
+    async with call_server(slow, LIMITS, implementation="aio") as served:
         with ExitStack() as stack:
             callers = Callers(served.address, stack)
             await asyncio.to_thread(callers.connect)

@@ -69,7 +69,7 @@ class OneCopy:
 @pytest.mark.parametrize("server", SERVERS)
 async def test_a_copy_goes_on_after_its_connection_has_broken_with_full_windows(server, sizes, monkeypatch):
     """The target gets nothing of what was in transit, twice."""
-    monkeypatch.setattr(network_peers, "CompletionQueueServer", SERVERS[server])
+    monkeypatch.setattr(network_peers, "make_http2_server", SERVERS[server])
     rows = {keyspace.row_key(1, b"%06d" % at): add_checksum(bytes(size)) for at, size in enumerate(ROW_SIZES[sizes])}
     source, installation, received = OneCopy(rows), Installation(1, "b", 0), {}
     async with peers("a", "b") as (a, b), relay_to(int(b.address.grpc.rpartition(":")[2])) as relay:

@@ -6,7 +6,7 @@ from typing import Any
 import grpc
 import pytest
 from support.call_server import dispatcher_of
-from support.grpc_servers import SERVERS, Context, MakeServer, add_service
+from support.grpc_servers import SERVERS, Context, MakeServer, add_service, add_tls_port
 from support.node_certificates import certificates, tls_of
 
 from ringhold.api.errors import AccessDenied
@@ -24,7 +24,7 @@ async def test_the_user_of_a_call(make_server: MakeServer, tmp_path: Path) -> No
     folder = certificates(tmp_path / "certs", "n-1", users=("alice",))
 
     async def who(cluster: bytes, context: Context) -> bytes:
-        caller = GrpcMethod(dispatcher_of({}), METHODS[f"{KV}/Get"]).admit(context)
+        caller = await GrpcMethod(dispatcher_of({}), METHODS[f"{KV}/Get"]).admit(context)
         try:
             Authentication(cluster=cluster.decode()).identify(caller, RULES)
         except AccessDenied:
@@ -33,7 +33,7 @@ async def test_the_user_of_a_call(make_server: MakeServer, tmp_path: Path) -> No
 
     server = make_server(())
     add_service(server, unary={"Who": who})
-    port = server.add_secure_port("127.0.0.1:0", tls_of(folder, "n-1").server_credentials())
+    port = add_tls_port(server, "127.0.0.1:0", tls_of(folder, "n-1"))
     await server.start()
     try:
         answers = {}

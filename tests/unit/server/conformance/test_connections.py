@@ -2,6 +2,7 @@
 
 import asyncio
 import resource
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -13,6 +14,8 @@ from support.certificates import has_openssl, make_certificates
 from support.grpc_servers import SERVICE, Context, MakeServer, add_service, serving
 from support.http2 import DATA, GOAWAY, HttpConnection, http_connection
 from support.polling import poll_until
+
+from ringhold.node.server.http2.server import Http2Server
 
 CONNECTIONS = 1_000
 
@@ -186,7 +189,11 @@ async def test_tls(make_server: MakeServer, tmp_path: Path) -> None:
 
     server = make_server((("grpc.so_reuseport", 0),))
     add_service(server, unary={"Describe": describe})
-    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([pair]))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificates.server, certificates.server_key)
+    context.set_alpn_protocols(["h2"])
+    credentials = context if isinstance(server, Http2Server) else grpc.ssl_server_credentials([pair])
+    port = server.add_secure_port("127.0.0.1:0", credentials)
     await server.start()
     address, path = f"127.0.0.1:{port}", f"/{SERVICE}/Describe"
     trusted = grpc.ssl_channel_credentials(certificates.authority.read_bytes())

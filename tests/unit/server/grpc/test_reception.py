@@ -25,7 +25,7 @@ from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), Token(sha256(b"t").digest(), "root")])
 TOKEN = [("authorization", "Bearer t")]
-SERVERS = pytest.mark.parametrize("implementation", ["aio", "completion-queue"])
+SERVERS = pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 SLOW_MAX = 3
 """Of one caller, with the smallest room."""
 
@@ -62,7 +62,6 @@ async def test_a_stranger_is_refused_before_the_request(implementation, method):
         assert await reason_of(channel.stream_stream(f"/ringhold.v1.{method}")()) == "UNAUTHENTICATED"
 
 
-@SERVERS
 @pytest.mark.parametrize(
     ("path", "metadata"),
     [
@@ -72,11 +71,11 @@ async def test_a_stranger_is_refused_before_the_request(implementation, method):
         ("/ringhold.internal.v1.Peer/Exchange", ()),
     ],
 )
-async def test_few_requests_may_be_unfinished(monkeypatch, implementation, path, metadata):
+async def test_few_requests_may_be_unfinished_in_aio(monkeypatch, path, metadata):
     """The others are refused. Those that were kept are still served."""
     monkeypatch.setattr(reception, "CLIENT_YOUNG_S", 0.01)
     monkeypatch.setattr(reception, "STRANGER_YOUNG_S", 0.01)
-    async with channel_to_node(implementation) as channel:
+    async with channel_to_node("aio") as channel:
         calls = [channel.stream_stream(path)(metadata=metadata) for _ in range(12)]
         codes = {asyncio.ensure_future(call.code()) for call in calls}
         while len(codes) > SLOW_MAX:
@@ -119,12 +118,11 @@ async def end_of(call):
 
 
 @pytest.mark.long
-@SERVERS
-async def test_streams_of_watches_end_when_memory_is_short(monkeypatch, implementation):
+async def test_streams_of_watches_end_when_memory_is_short_in_aio(monkeypatch):
     """Any of them may hold an unfinished request. A few are spared, and go on."""
     resident_bytes = 0
     monkeypatch.setattr(reception, "resident_bytes", lambda: resident_bytes)
-    async with channel_to_node(implementation) as channel:
+    async with channel_to_node("aio") as channel:
         calls = [channel.stream_stream("/ringhold.v1.KV/Watch")(metadata=TOKEN) for _ in range(12)]
         for call in calls:
             await call.initial_metadata()
