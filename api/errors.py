@@ -396,7 +396,7 @@ class InDoubt(RingholdError, TimeoutError):
 
     def with_key(self, key: bytes, request_id: bytes | None = None) -> "InDoubt":
         """Returns a copy of the error for the mutation of `key`, with another request_id if one is given."""
-        error = in_doubt(self.message, request_id or self.request_id, self.anchor, key)
+        error = in_doubt(self.message, request_id or self.request_id, self.anchor, key, cause=self)
         error.__cause__ = self.__cause__
         return error
 
@@ -531,9 +531,14 @@ def format_key(key: bytes) -> str:
     return shown if cut == key else f"{shown}… ({len(key)} bytes)"
 
 
-def in_doubt(message: str, request_id: bytes, anchor: int, key: bytes) -> InDoubt:
-    """Creates the error for a mutation whose outcome is unknown."""
-    return InDoubt(Reason.IN_DOUBT, message, {"request_id": request_id.hex(), "anchor": str(anchor), "key": key.hex()})
+def in_doubt(
+    message: str, request_id: bytes, anchor: int, key: bytes, *, cause: RingholdError | None = None
+) -> InDoubt:
+    """Creates the error for a mutation whose outcome is unknown. It keeps the detail `cut_off` of its `cause`."""
+    details = {"request_id": request_id.hex(), "anchor": str(anchor), "key": key.hex()}
+    if cause is not None and "cut_off" in cause.details:
+        details["cut_off"] = cause.details["cut_off"]
+    return InDoubt(Reason.IN_DOUBT, message, details)
 
 
 def cluster_mismatch(node_cluster_id: str, client_cluster_id: str) -> ClusterMismatch:
@@ -680,7 +685,13 @@ def error_for(
 
 
 def code_of(error: RingholdError) -> Code:
-    """The gRPC code with which a node returns an error."""
+    """The gRPC code with which a node returns an error.
+
+    A node that is cut off gives up long before the deadline. Only UNAVAILABLE makes gRPC retry at another node, as it
+    does after a lost connection, whose outcome is unknown too.
+    """
+    if error.reason == Reason.IN_DOUBT and "cut_off" in error.details:
+        return Code.UNAVAILABLE
     return CODE_BY_REASON.get(error.reason, error.code)
 
 

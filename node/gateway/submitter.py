@@ -7,7 +7,7 @@ the coordinator uses the router for its steps, so this layer stands above both. 
 import asyncio
 from collections.abc import Iterable
 
-from ...api.errors import InDoubt, RingholdError
+from ...api.errors import InDoubt, RingholdError, in_doubt
 from ..replication.pending import Applied
 from ..statemachine.operations import Command
 from .routing.router import ClaimsNeeded, FailedAttempt, Router
@@ -62,4 +62,6 @@ class Submitter:
             raise
         except RingholdError as error:
             # The coordinator knows only of its own attempts when it says that nothing was applied (P3).
-            raise needed.earlier_doubt or error from error.__cause__
+            if not isinstance(doubt := needed.earlier_doubt, InDoubt):
+                raise
+            raise in_doubt(doubt.message, doubt.request_id, doubt.anchor, doubt.key, cause=error) from error.__cause__

@@ -62,6 +62,9 @@ class Liveness:
         for removed in self._support.usual_syncs_s.keys() - self._peers:
             del self._support.usual_syncs_s[removed]
 
+    def live_peers(self) -> list[str]:
+        return list(filter(self.is_peer_alive, self._peers))
+
     def set_link_state(self, peer_id: str, state: LinkState) -> None:
         self._link_states[peer_id] = state
         self._support.set_link_state(peer_id, state)

@@ -131,7 +131,9 @@ class FirstPatches:
             with self._rivals.joined(call.home_key, call.query) as cohort:
                 record = await self._run_rounds(call, notes, await self._read_together(call, cohort))
         except InDoubt as error:  # it names one of the commands, which the caller can neither repeat nor resolve
-            raise in_doubt(error.message, identity.request_id, identity.anchor_ms, call.home_key) from error
+            raise in_doubt(
+                error.message, identity.request_id, identity.anchor_ms, call.home_key, cause=error
+            ) from error
         header = header_of(partition_of(call.home_key, topology.partitions), topology, notes.log_time_ms)
         return PatchFirstResponse(record=record, header=header, warnings=call.warnings)
 

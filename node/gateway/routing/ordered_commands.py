@@ -109,7 +109,7 @@ def as_in_doubt(command: Command, error: RingholdError) -> RingholdError:
     if isinstance(error, InDoubt):
         return error
     message = f"the mutation may or may not have been applied, and a retry failed: {error.message}"
-    return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0])
+    return in_doubt(message, command.request_id, command.anchor_ms, changed_keys(command.operations)[0], cause=error)
 
 
 async def attempt_in_order(router: Router, group: int, commands: Sequence[Command], deadline: float) -> list[Outcome]:

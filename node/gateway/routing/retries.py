@@ -1,6 +1,7 @@
 """Decides on retries of one operation: timeouts, pauses, and the error when no time is left."""
 
 import random
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from ....api._internal.backoff import longest_pause_s, transfer_allowance_s
@@ -16,6 +17,12 @@ from .lost_groups import LostReplicas, group_name, no_healthy_replica
 
 OVERTIME_S_MAX = 60.0
 """Bounds the attempts of operations that have no deadline."""
+
+CUT_OFF_ATTEMPTS = 6
+"""The attempts after which a node that is cut off gives up. They try each replica, which may relay to a leader."""
+
+CUT_OFF = {"cut_off": "true"}
+"""The detail of an error that ends a request early, so that its client has time to try another node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +85,7 @@ class Attempts:
         policy: RetryPolicy,
         leader_cache: LeaderCache,
         is_reachable: IsReachable,
+        is_cut_off: Callable[[], bool],
         group: int,
         deadline: float,
         command: Command | None = None,
@@ -86,6 +94,7 @@ class Attempts:
         self._clock = policy.clock
         self._leader_cache = leader_cache
         self._is_reachable = is_reachable
+        self._is_cut_off = is_cut_off
         self._group = group
         self._deadline = deadline
         self._command = command
@@ -106,7 +115,7 @@ class Attempts:
         """Evaluate a failed attempt and pause before the next one.
 
         Raises the final error if no time is left, or if waiting does not help: no healthy replica is left, or this node
-        is isolated (`is_hopeless`), so that every further attempt would fail too.
+        is isolated (`is_hopeless`) or cut off, so that only another node can succeed.
         """
         group, cache = self._group, self._leader_cache
         if isinstance(error, RequestLost):
@@ -125,9 +134,12 @@ class Attempts:
             cache.mark_unreachable(group, self.target, self._is_reachable)
         if self._lost_replicas.is_group_lost(group):
             raise self.unless_in_doubt(no_healthy_replica([group])) from error
+        if self._failures + 1 >= CUT_OFF_ATTEMPTS and isinstance(error, UNANSWERED) and self._is_cut_off():
+            message = f"this node reaches no majority of {group_name(group)}; {self._consequence}"
+            raise self.unless_in_doubt(self._unavailable_error(message, self._quorum, CUT_OFF)) from error
         if not await self.pause():
             message = f"no leader of {group_name(group)} answered in time; {self._consequence}"
-            no_quorum = self._unavailable_error(message, needed=len(cache.replicas(group)) // 2 + 1)
+            no_quorum = self._unavailable_error(message, self._quorum)
             raise self.unless_in_doubt(error if isinstance(error, Overloaded) else no_quorum) from error
 
     async def pause(self) -> bool:
@@ -157,9 +169,13 @@ class Attempts:
     def _consequence(self) -> str:
         return "the outcome of the request is still unknown" if self._is_resolve else "nothing was applied"
 
-    def _unavailable_error(self, message: str, needed: int) -> Unavailable:
+    @property
+    def _quorum(self) -> int:
+        return len(self._leader_cache.replicas(self._group)) // 2 + 1
+
+    def _unavailable_error(self, message: str, needed: int, further: Mapping[str, str] | None = None) -> Unavailable:
         alive = sum(1 for replica in self._leader_cache.replicas(self._group) if self._is_reachable(replica))
-        details = {"needed": str(needed), "alive": str(alive)}
+        details = {"needed": str(needed), "alive": str(alive), **(further or {})}
         if self._group != SYSTEM_GROUP:
             details["partition"] = str(partition_of_group(self._group))
         return Unavailable(Reason.NO_QUORUM, message, details)
@@ -169,12 +185,13 @@ class Attempts:
         if not self.is_outcome_unknown:
             return error
         assert self._command is not None, "only the outcome of a command can be unknown"
-        message, command = "no outcome in time: the mutation may or may not have been applied", self._command
-        return in_doubt(
-            message, command.request_id, command.anchor_ms, next(iter(changed_keys(command.operations)), b"")
-        )
+        command = self._command
+        problem = "this node is cut off from the others" if "cut_off" in error.details else "no outcome in time"
+        message = f"{problem}: the mutation may or may not have been applied"
+        key = next(iter(changed_keys(command.operations)), b"")
+        return in_doubt(message, command.request_id, command.anchor_ms, key, cause=error)
 
 
 def isolated_error(consequence: str) -> Unavailable:
     """The error for a client that should ask another node, because this one is isolated."""
-    return Unavailable(Reason.NO_PEERS, f"this node has no connection to any other node; {consequence}")
+    return Unavailable(Reason.NO_PEERS, f"this node has no connection to any other node; {consequence}", CUT_OFF)

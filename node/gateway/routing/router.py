@@ -258,6 +258,10 @@ class Router:
         """See `Liveness.is_isolated`."""
         return self._liveness.is_isolated
 
+    def is_cut_off(self) -> bool:
+        """See `Liveness.is_cut_off`."""
+        return self._liveness.is_cut_off
+
     def is_reachable(self, node_id: str) -> bool:
         """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
         return self._is_connected(node_id) or self._relay_to(node_id) is not None
@@ -312,6 +316,12 @@ class Router:
         is_usable = relay is not None and relay != self.node_id and self._is_connected(relay)
         return relay if is_usable else None
 
+    def _detours_to(self, group: int) -> list[str]:
+        """The connected nodes, if none of them has a replica of the group. Any of them may reach its leader."""
+        if any(node != self.node_id and self._is_connected(node) for node in self.leader_cache.replicas(group)):
+            return []
+        return list(filter(self._exchange.is_connected, self._liveness.live_peers()))
+
     def pick_target(self, group: int, is_reachable: IsReachable | None = None) -> str:
         """Choose the target of the next attempt: this node if it is the leader, else the cached leader, if reachable.
 
@@ -324,7 +334,10 @@ class Router:
         cached = self.leader_cache.get(group)
         if is_reachable(cached.leader):
             return cached.leader
-        self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
+        if not self._detours_to(group):
+            self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
+        elif cached.learned_at is None:  # the rotation prefers this node's replica, so it would skip some others
+            self.leader_cache.follow_redirect(group, self._rng.choice(self.leader_cache.replicas(group)), cached.term)
         return self.leader_cache.leader(group)
 
     def record_refusals(self, node: str, leaders: Mapping[int, str | None]) -> None:
@@ -475,6 +488,7 @@ class Router:
             policy=self.retry_policy,
             leader_cache=self.leader_cache,
             is_reachable=self._is_connected,
+            is_cut_off=self.is_cut_off,
             group=group,
             deadline=deadline,
             command=command,
@@ -572,8 +586,10 @@ class Router:
         if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
         is_working = None if led is None else partial(self.is_working, node_id, led)
-        if self.leader_cache.relay_to(node_id) is not None and not self._is_connected(node_id):
+        if not self._is_connected(node_id):
             relay = self._relay_to(node_id)
+            if relay is None and led and (detours := self._detours_to(led[0])):
+                relay = self._rng.choice(detours)
             if relay is not None:
                 relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
                 return self._exchange.request(relay, relayed, timeout_s, overtime_s, is_working)

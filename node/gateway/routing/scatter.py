@@ -8,6 +8,7 @@ from typing import TypeAlias
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ....ring.topology import SYSTEM_GROUP
 from .failures import PEER_ERRORS
+from .retries import CUT_OFF_ATTEMPTS
 from .router import Router
 
 Refusals: TypeAlias = Mapping[int, str | None]
@@ -74,6 +75,8 @@ async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: fl
         missing, rounds = [group for group in missing if group in refused], rounds + 1
         unanswered += clock.now() - began_at >= 0.9 * timeout_s  # more time, or a slow node would only ever begin
         if not missing or question.gives_up(missing, rounds):
+            break
+        if rounds >= CUT_OFF_ATTEMPTS and question.router.is_cut_off():
             break
         if not await policy.pause(question.first_backoff + rounds - 1, retry_until):
             break

@@ -117,7 +117,7 @@ class Coordinator:
                     outcome = await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
                 except PartUnfinished as error:
                     message = f"the transaction is committed, but not applied in all partitions yet: {error}"
-                    raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0]) from error
+                    raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0], cause=error) from error
             except InDoubt as error:
                 if not plan.is_read_only:
                     raise

@@ -42,6 +42,7 @@ STATUS_BY_REASON: Final[Mapping[str, int]] = {
     Reason.ENCODING_UNSUPPORTED: 415,
     Reason.CLUSTER_MISMATCH: 421,
     Reason.TIMED_OUT: 503,  # nothing was applied, unlike with 504
+    Reason.IN_DOUBT: 504,  # also if its gRPC code is UNAVAILABLE
     Reason.DISK_FULL: 507,
     Reason.QUOTA_EXCEEDED: 507,
 }

@@ -9,7 +9,8 @@ from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.ring.topology import SYSTEM_GROUP, NodeState
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState, group_of_partition
 
 from ..checkers.invariants import checking_invariants
 from .fault_free import FaultFreeCluster
@@ -52,6 +53,14 @@ class HealingCluster(FaultFreeCluster):
         for one, other in product(some, others):
             self.simulator.network.block(one.name, other.name)
             self.simulator.network.block(other.name, one.name)
+
+    async def separate_leader_from_replicas(self, key: bytes) -> Machine:
+        """Return the former leader of the key once the other replicas have replaced it. It reaches all other nodes."""
+        group = group_of_partition(partition_of(key, self.topology.partitions))
+        leader = next(each for each in self.machines if each.node.groups.is_leader(group))
+        self.separate([leader], [self.machine(name) for name in sorted(self.nodes_holding(group) - {leader.name})])
+        await pass_time(3)
+        return leader
 
     async def call_through(self, gateway: Machine, request: object, timeout_s: float = 10.0) -> Any:
         """Make one call without retries."""

@@ -222,6 +222,14 @@ def test_errors_are_subclasses_of_built_in_exceptions() -> None:
     assert str(error_for("KEY_NOT_FOUND", "no such key")) == "no such key"
 
 
+@pytest.mark.parametrize(("details", "code"), [({}, Code.DEADLINE_EXCEEDED), ({"cut_off": "true"}, Code.UNAVAILABLE)])
+def test_in_doubt_is_retryable_only_from_a_node_that_is_cut_off(details: dict[str, str], code: Code) -> None:
+    """With either code, a client learns from the reason that the outcome is unknown."""
+    status = to_status(InDoubt("IN_DOUBT", "m", details).with_key(b"k"))
+    assert status.code == code
+    assert isinstance(from_status(status), InDoubt)
+
+
 def test_in_doubt_has_request_id_and_anchor() -> None:
     """They come from its details."""
     error = InDoubt("IN_DOUBT", "m", {"request_id": "0aff", "anchor": "12"})

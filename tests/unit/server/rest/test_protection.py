@@ -37,6 +37,7 @@ def test_the_routes_cover_the_data_api() -> None:
     assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
     assert STATUS_BY_REASON.keys() <= CLASS_BY_REASON.keys()
     assert all(problem_json(error_for(reason, "")).status >= 400 for reason in CLASS_BY_REASON)
+    assert problem_json(error_for("IN_DOUBT", "", {"cut_off": "true"})).status == 504  # 503 would mean not applied
 
 
 @pytest.mark.long
