@@ -35,6 +35,7 @@ class Administration:
             node_id=settings.node.id,
             topology_store=store,
             leader_cache=cache,
+            is_reachable=router.is_reachable,
             members=members,
             description_collector=descriptions,
             placement_collector=rebalancing.placement_collector,

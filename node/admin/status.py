@@ -12,7 +12,7 @@ from ...gossip.core.member import Member
 from ...ring.feature_levels import LAG_REPORTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..backups.last_backup import newest_backup, reported_points
-from ..gateway.routing.leader_cache import LeaderCache
+from ..gateway.routing.leader_cache import IsReachable, LeaderCache
 from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
 from ..own_records.topology_store import TopologyStore
@@ -72,6 +72,7 @@ class ClusterStatusCollector:
         node_id: str,
         topology_store: TopologyStore,
         leader_cache: LeaderCache,
+        is_reachable: IsReachable,
         members: Callable[[], Sequence[Member]],
         description_collector: DescriptionCollector,
         placement_collector: PlacementCollector,
@@ -80,6 +81,7 @@ class ClusterStatusCollector:
         self._node_id = node_id
         self._store = topology_store
         self._leader_cache = leader_cache
+        self._is_reachable = is_reachable
         self._members = members
         self._descriptions = description_collector
         self._placement_collector = placement_collector
@@ -101,7 +103,9 @@ class ClusterStatusCollector:
         partitions, now = [], self._clock.now()
         for number, targets in enumerate(topology.targets):
             cached = self._leader_cache.get(group_of_partition(number))
-            leader = None if cached.learned_at is None else position.get(cached.leader)
+            # Clients wait at a node that names a leader, so one that it has only heard of does not count.
+            is_known = cached.learned_at is not None and self._is_reachable(cached.leader)
+            leader = position.get(cached.leader) if is_known else None
             partitions.append(
                 cluster_pb2.Partition(
                     replicas=[position[node_id] for node_id in targets],

@@ -113,6 +113,27 @@ def test_a_leader_that_does_not_work_is_given_up(fault: str) -> None:
     run(scenario, 5)
 
 
+def test_a_client_leaves_a_gateway_that_only_hears_of_the_leader() -> None:
+    """A follower names the leader again and again, but no node that the gateway reaches can relay to it."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await start(cluster)
+        holders = cluster.nodes_holding(group_of(cluster, KEY))
+        gateway = await cluster.separate_leader_from_replicas(KEY)
+        cluster.separate([leader_of(cluster, KEY)], [each for each in cluster.machines if each.name not in holders])
+        await pass_time(2)
+        waiting = asyncio.ensure_future(call_through(cluster, gateway, kv_pb2.GetRequest(key=KEY)))
+        for _ in range(20):
+            topology = await call_through(cluster, gateway, cluster_pb2.TopologyRequest())
+            assert not topology.partitions[partition_of(KEY, cluster.topology.partitions)].HasField("leader")
+            await pass_time(0.1)
+        assert waiting.cancel()
+        async with asyncio.timeout(FAILOVER_S_MAX):
+            await set_by_client(cluster)
+
+    run(scenario, 5)
+
+
 @pytest.mark.parametrize("fault", ["frozen", "slow"])
 def test_an_administrative_change_waits_only_for_a_working_leader(fault: str) -> None:
     """The gateway answers pings, so the client would not repeat the request."""

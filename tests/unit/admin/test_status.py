@@ -36,6 +36,7 @@ async def status_collector(
         node_id="a",
         topology_store=store,
         leader_cache=node.leader_cache,
+        is_reachable=lambda _: True,
         members=lambda: members,
         description_collector=DescriptionCollector(describe=node.describe, router=node.router),
         placement_collector=PlacementCollector(

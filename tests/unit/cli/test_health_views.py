@@ -53,6 +53,7 @@ async def status(cluster: SmallCluster) -> ClusterStatus:
         node_id="a",
         topology_store=store,
         leader_cache=node.leader_cache,
+        is_reachable=lambda _: True,
         members=tuple,
         description_collector=DescriptionCollector(describe=node.describe, router=node.router),
         placement_collector=PlacementCollector(
