@@ -24,7 +24,7 @@ def with_balanced_leaders(
     partitions, from nodes with too many to nodes with too few, until each node leads its share, rounded up or down.
     The nodes of one host could all round in the same direction, so the same is then done for the hosts.
     """
-    balance = LeaderBalance(replicas, weights, hosts)
+    balance = LeaderBalance(replicas=replicas, weights=weights, hosts=hosts)
     balance.balance_nodes()
     balance.balance_hosts()
     return [
@@ -36,7 +36,7 @@ def with_balanced_leaders(
 class LeaderBalance:
     """The preferred leader of each partition. Nodes are referred to by their position."""
 
-    def __init__(self, replicas: Sequence[Sequence[int]], weights: Sequence[int], hosts: Sequence[Hashable]) -> None:
+    def __init__(self, *, replicas: Sequence[Sequence[int]], weights: Sequence[int], hosts: Sequence[Hashable]) -> None:
         self.leaders = [nodes[0] for nodes in replicas]
         self._replicas = replicas
         self._weights = weights
