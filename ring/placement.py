@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from fractions import Fraction
 from itertools import chain
+from math import ceil
 from operator import attrgetter
 
 from .balance import Allocation, load_max
@@ -29,6 +30,9 @@ from .topology import (
 )
 
 ELIGIBLE_STATES = (NodeState.JOINING, NodeState.NORMAL)
+
+PARTITIONS_PER_NODE = Fraction(16, 5)
+"""With at least this many, no node leads more than 1.25 times the average: at worst 4 partitions instead of 3.2."""
 
 
 def place(
@@ -109,6 +113,34 @@ def load_bounds(topology: Topology) -> dict[str, int]:
     spreads = _spreads(nodes, topology.replication_factor, receivers, held)
     shares = _shares(nodes, spreads, held)
     return {nodes[at].id: load_max(shares[at], topology.partitions) for at in receivers}
+
+
+def recommended_partitions(nodes: int) -> int:
+    """Returns the smallest number of partitions that spreads leaders evenly over any number of nodes up to `nodes`.
+
+    >>> [recommended_partitions(nodes) for nodes in (10, 11, 48)]
+    [32, 64, 256]
+    """
+    return 1 << (ceil(nodes * PARTITIONS_PER_NODE) - 1).bit_length()
+
+
+def partition_shortage(nodes: int, partitions: int) -> str:
+    """Returns a warning for operators if there are more nodes than partitions to lead, and otherwise an empty string.
+
+    The notes of the Helm chart repeat this rule and its text, and a test compares the two.
+    """
+    if nodes <= partitions:
+        return ""
+    return (
+        f"The cluster has {nodes} nodes, but its partitions give only {partitions} of them something to lead. "
+        f"Use --partitions {recommended_partitions(nodes)}: create the cluster again while it has no data, "
+        "or reshard it as docs/operate/scale.md describes."
+    )
+
+
+def eligible_count(topology: Topology) -> int:
+    """Returns the number of nodes that may hold replicas."""
+    return len(_eligible(topology.nodes))
 
 
 def _eligible(nodes: Sequence[NodeRecord]) -> list[NodeRecord]:

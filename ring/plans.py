@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from .changes import admit
 from .node import NodeDescriptor
-from .placement import ELIGIBLE_STATES, load_bounds
+from .placement import ELIGIBLE_STATES, eligible_count, load_bounds, partition_shortage
 from .topology import SYSTEM_GROUP, NodeState, Topology
 
 NodesByGroup: TypeAlias = Sequence[tuple[str, ...]]
@@ -161,6 +161,8 @@ def _warnings(topology: Topology) -> Iterator[str]:
         node = topology.node(node_id)
         if node is not None and loads[node_id] > replicas_max:
             yield f"The node {node.name} has {loads[node_id]} replicas, more than its maximum of {replicas_max}."
+    if shortage := partition_shortage(eligible_count(topology), topology.partitions):
+        yield shortage
 
 
 def _shared_places(topology: Topology, at: str, place: str, place_of: Mapping[str, str]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from ...gossip.core.member import Member, MemberState
 from ...gossip.core.membership import Membership
 from ...gossip.core.wire import encode
 from ...gossip.ports import GossipTransport as GossipExchange
+from ...ring.placement import eligible_count, partition_shortage
 from ...ring.topology import NodeRecord, NodeState, Topology
 from ..context import NodeContext
 from ..own_records.known_members import KnownMembers, load_known_members
@@ -53,6 +54,7 @@ class ClusterMembership:
         settings, engine, store, clock = context.settings, context.engine, context.topology_store, context.clock
         self._context = context
         self._publish = publish
+        self._has_too_few_partitions = False
         self._node_id = node_id = settings.node.id
         nonce = nonce_with_checksum(node_id, settings.generation, context.rng.getrandbits(NONCE_BITS))
         self._own = own = ProcessIncarnation(settings.generation, nonce, progress.opened)
@@ -130,6 +132,14 @@ class ClusterMembership:
         self.reported_positions.forget(removed)
         peers = (node.id for node in topology.nodes if node.id != self._node_id and node.state is not NodeState.REMOVED)
         self.round_trips = {peer: self.round_trips.get(peer) or Histogram() for peer in peers}
+        self._warn_of_too_few_partitions(topology)
+
+    def _warn_of_too_few_partitions(self, topology: Topology) -> None:
+        """Warn once when the cluster forms with too few partitions or outgrows them, and after each restart."""
+        shortage = partition_shortage(eligible_count(topology), topology.partitions)
+        if shortage and not self._has_too_few_partitions:
+            self._context.warn("too_few_partitions", reason=shortage)
+        self._has_too_few_partitions = bool(shortage)
 
     def _note_departures(self, topology: Topology) -> None:
         others = [node for node in topology.nodes if node.id != self._node_id]

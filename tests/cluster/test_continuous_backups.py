@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -705,9 +706,28 @@ def test_the_runbook_of_a_move(tmp_path, partitions):
             fill(client, 300)
             before = list(client.scan(prefix="user/"))
             check_commands(
-                (PAGES / "disaster-recovery.md").read_text(),
+                (PAGES / "scale.md").read_text(),
                 tmp_path,
                 {**os.environ, "OLD": old.grpc, "NEW": new.grpc},
             )
             after = list(client.scan(prefix="user/"))
         assert [(each.key, each.version) for each in after] == [(each.key, each.version) for each in before]
+
+
+def test_the_application_of_the_manual_follows_a_move(pair):
+    """Its writes go to the old cluster, wait from the freeze until the promotion, and then go to the new cluster."""
+    (code,) = re.findall(r"^```python\n(.*?)^```", (PAGES / "scale.md").read_text(), re.DOTALL | re.MULTILINE)
+    names = {}
+    exec(code, names)
+    clusters = names["Clusters"](pair.source, pair.target)
+    clusters.write(lambda client: client.increment("orders"))
+    pair.copy()
+    pair.freeze()
+    with pytest.raises(ReadOnly):
+        clusters.write(lambda client: client.increment("orders"), timeout_s=0)
+    with ThreadPoolExecutor(1) as threads:
+        waiting = threads.submit(clusters.write, lambda client: client.increment("orders"))
+        pair.switch()
+        waiting.result()
+    assert clusters.current is pair.target
+    assert (pair.source.get("orders").value, pair.target.get("orders").value) == (b"1", b"2")

@@ -201,3 +201,19 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
     # That healing is off is no warning, but comes with advice.
     assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")
+
+
+@pytest.mark.parametrize(("processes", "is_short"), [(2, False), (3, True)])
+def test_too_few_partitions_are_reported(tmp_path, monkeypatch, capsysbinary, processes: int, is_short: bool) -> None:
+    """The log, `plan` and `doctor` name the number to use, and the exit codes stay."""
+    flags = ["--partitions", "2", "--processes", str(processes), "--replication-factor", "1"]
+    with running_nodes(node_processes(tmp_path, 1, flags)) as (machine,):
+        ringhold = runner_for([machine.grpc], monkeypatch, capsysbinary)
+        assert ringhold("health", "--wait", "60").code == 0
+        plan = ringhold("plan", "--rf", "1", "-o", "json")
+        findings = json.loads(ringhold("doctor", "cluster", "-o", "json").out)["findings"]
+        log = machine.output
+    advice = "Use --partitions 16:"
+    assert (plan.code, advice in str(json.loads(plan.out)["warnings"])) == (0, is_short)
+    assert [each["level"] for each in findings if advice in each["advice"]] == (["ok"] if is_short else [])
+    assert ("too_few_partitions" in log, advice in log) == (is_short, is_short)

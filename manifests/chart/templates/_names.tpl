@@ -50,3 +50,12 @@ app.kubernetes.io/instance: {{ include "ringhold.name" . }}
 {{- end -}}
 {{ toJson $processes }}
 {{- end }}
+
+{{/* The number of pods. If the value is not set, an upgrade keeps the present number. */}}
+{{- define "ringhold.replicas" -}}
+{{- if kindIs "invalid" .Values.replicas -}}
+{{ dig "spec" "replicas" 3 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ringhold.name" .)) }}
+{{- else -}}
+{{ .Values.replicas }}
+{{- end -}}
+{{- end }}

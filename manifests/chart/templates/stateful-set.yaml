@@ -31,10 +31,6 @@
 {{- $users := .Values.users.enabled }}
 {{- $scheme := ternary ", scheme: HTTPS" "" $tls }}
 {{- $processes := include "ringhold.processes" . | fromJsonArray }}
-{{- $replicas := .Values.replicas }}
-{{- if kindIs "invalid" $replicas }}
-{{- $replicas = dig "spec" "replicas" 3 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
-{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -42,7 +38,7 @@ metadata:
   labels: {{- include "ringhold.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-peers
-  replicas: {{ $replicas }}
+  replicas: {{ include "ringhold.replicas" . }}
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:

@@ -8,6 +8,7 @@ from ....api.cli.output import size_text
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
+from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 from .usage import check_usage
@@ -25,6 +26,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
             status = client.admin.status()
             of_indexes = list(check_index_rules(client)) if status.health != "NOT_SERVING" else []
             of_usage = list(check_usage(client, status)) if status.health != "NOT_SERVING" else []
+            of_partitions = list(check_partitions(client)) if status.health != "NOT_SERVING" else []
             try:
                 activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
             except RingholdError as error:  # an earlier release, or an outage
@@ -42,6 +44,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
     yield from check_healing(status)
+    yield from of_partitions
     yield from of_indexes
     yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
@@ -91,6 +94,14 @@ def check_healing(status: ClusterStatus) -> Iterator[Finding]:
     if marked := sorted(each.node.name for each in status.nodes if each.node.in_maintenance):
         advice = "When the work is done, run `ringhold node maintenance NAME --end`."
         yield Finding("warning", "healing", f"in maintenance, and so never vacated: {', '.join(marked)}", advice)
+
+
+def check_partitions(client: Client) -> Iterator[Finding]:
+    """Reports nodes that lead nothing. That is no warning, because a mere upgrade must not change the exit code."""
+    topology = client.admin.topology()
+    nodes = sum(node.state in ("JOINING", "NORMAL") and not node.vacated for node in topology.nodes)
+    if shortage := partition_shortage(nodes, len(topology.partitions)):
+        yield Finding("ok", "partitions", "there are fewer partitions than nodes", shortage)
 
 
 def check_index_rules(client: Client) -> Iterator[Finding]:

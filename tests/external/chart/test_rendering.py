@@ -17,10 +17,12 @@ from support.serve_settings import node_config
 
 from ringhold.api._internal.wire.addresses import parse_address
 from ringhold.node.cli.app import main
+from ringhold.node.config import PARTITIONS_DEFAULT
 from ringhold.node.process.division import process_config
 from ringhold.node.process.first_users import read_first_users
 from ringhold.node.tls.credentials import is_valid_for
 from ringhold.node.tls.node_tls import NodeTls
+from ringhold.ring.placement import partition_shortage
 
 CHART = MANIFESTS / "chart"
 PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
@@ -284,3 +286,26 @@ def test_compose_accepts_its_file() -> None:
     command = ["docker-compose", "--file", ROOT / "compose.yaml", "config", "--format=json"]
     services = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["services"]
     assert [port["host_ip"] for each in services.values() for port in each.get("ports", ())] == ["127.0.0.1"] * 6
+
+
+@pytest.mark.parametrize(
+    ("replicas", "processes", "partitions"),
+    [
+        (None, 1, None),
+        (4, 8, None),
+        (33, 1, None),
+        (5, 8, None),
+        (41, 1, None),
+        (None, 16, None),
+        (3, 16, 64),
+        (5, 1, 4),
+    ],
+)
+def test_the_notes_warn_of_too_few_partitions(replicas: int | None, processes: int, partitions: int | None) -> None:
+    """They do so exactly when the nodes do, and with the same advice."""
+    values = {"replicas": replicas, "processes": processes, "settings.partitions": partitions}
+    flags = [f"--set={name}={value}" for name, value in values.items() if value]
+    output = subprocess.check_output(["helm", "install", "ringhold", CHART, "--dry-run=client", "-o", "json", *flags])
+    notes = " ".join(json.loads(output)["info"]["notes"].split())
+    warning = notes.partition("WARNING: ")[2].partition(" To create it again")[0]
+    assert warning == partition_shortage((replicas or 3) * processes, partitions or PARTITIONS_DEFAULT)

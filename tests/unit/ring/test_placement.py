@@ -2,18 +2,20 @@
 
 import hashlib
 import os
+import re
 import subprocess
 import sys
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise
 from math import ceil
+from pathlib import Path
 
 import pytest
 from support.ring_nodes import node_record, node_records, with_cordoned
 
 from ringhold.ring.order import RingOrder, hash_ring, partition_name
-from ringhold.ring.placement import initial_topology, place, place_system_voters
+from ringhold.ring.placement import initial_topology, place, place_system_voters, recommended_partitions
 from ringhold.ring.topology import InvalidTopology, NodeRecord, NodeState, Targets
 
 GOLDEN = (
@@ -368,3 +370,14 @@ def test_the_initial_topology() -> None:
         assert {node.state for node in topology.nodes} == {NodeState.NORMAL}
         assert len(topology.system_voters) == voters
         assert topology == initial_topology("demo", "c1", 16, replication_factor, joining[::-1])
+
+
+def test_the_recommended_partitions_balance_the_leaders() -> None:
+    """No node leads more than 1.25 times the average, and the manual recommends the same numbers."""
+    for nodes in range(1, 101):
+        average = recommended_partitions(nodes) / nodes
+        assert ceil(average) <= 1.25 * average
+    page = (Path(__file__).parents[3] / "docs/operate/scale.md").read_text()
+    rows = re.findall(r"^\| (\d+) \| (\d+)\b", page.partition("| Maximum nodes |")[2], re.MULTILINE)
+    assert len(rows) == 5
+    assert all(recommended_partitions(int(nodes)) == int(partitions) for nodes, partitions in rows)

@@ -7,7 +7,7 @@ import pytest
 from support.ring_nodes import node_record, node_records, with_cordoned, with_targets
 
 from ringhold.ring.changes import admit, complete_moves, decommission, remove, set_cordoned, with_replication_factor
-from ringhold.ring.placement import initial_topology
+from ringhold.ring.placement import initial_topology, partition_shortage
 from ringhold.ring.plans import LoadChange, ReplicaMove, plan_change, with_added_nodes
 from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology, NodeRecord, NodeState, Targets, Topology
 
@@ -171,6 +171,7 @@ def test_warnings_about_avoidable_sharing_and_overload() -> None:
         "1 partition has replicas on the same host, although there are enough hosts.",
         "The node name-a has 4 replicas, more than its maximum of 3.",
         "The node name-b has 4 replicas, more than its maximum of 3.",
+        partition_shortage(6, 4),
     )
 
 
@@ -210,3 +211,11 @@ def test_there_is_no_warning_about_the_load_of_a_cordoned_node() -> None:
         next(load for load in plan_change(founded, after, {}, 0).loads if load.node_id == "n0000").replicas_after == 64
     )
     assert not [each for each in plan_change(founded, after, {}, 0).warnings if "bound" in each]
+
+
+def test_a_plan_warns_when_nodes_outnumber_partitions() -> None:
+    """It names the number of partitions to use. As many nodes as partitions cause no warning."""
+    founded = initial_topology("demo", "c1", 8, 3, [A, B, C])
+    assert plan_change(founded, with_added_nodes(founded, 5), {}, 0).warnings == ()
+    (warning,) = plan_change(founded, with_added_nodes(founded, 6), {}, 0).warnings
+    assert "has 9 nodes, but its partitions give only 8 of them something to lead. Use --partitions 32:" in warning
