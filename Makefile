@@ -32,6 +32,7 @@ DRILL ?=
 STAGES ?=
 AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
+GHZ_VERSION ?= 0.121.0
 # conda-forge builds version 8 with debug checks, which would make it an unfair opponent.
 MONGODB_VERSION ?= 7.0
 POSTGRESQL_VERSION ?= 18
@@ -390,7 +391,7 @@ backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba
 	PATH="$$PATH:$(CURDIR)/.venv/minio/bin" $(PYTEST) --timeout=900 tests/external/backup/test_s3.py tests/external/backup/test_kills.py
 
 # Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
-WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$(CURDIR)/.venv/postgresql/programs:$$PATH"
+WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/ghz/bin:$(CURDIR)/.venv/mongodb/programs:$(CURDIR)/.venv/postgresql/programs:$$PATH"
 
 .PHONY: mongodb-tools
 mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
@@ -407,7 +408,7 @@ mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filte
 		tests/external/mongodb/test_mongodb.py
 
 .PHONY: bench-tools
-bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL and etcd (needs Go) below .venv/, for the benchmarks.
+bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL, etcd and ghz (both need Go) below .venv/, for benchmarks.
 	@if .venv/postgresql/programs/postgres --version 2>/dev/null | grep -F ") $(POSTGRESQL_VERSION)." >/dev/null; then :; \
 	elif command -v micromamba >/dev/null; then rm -rf .venv/postgresql && \
 		micromamba create -y -q -p "$(CURDIR)/.venv/postgresql" --override-channels -c conda-forge postgresql=$(POSTGRESQL_VERSION) && \
@@ -417,6 +418,10 @@ bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL and etcd (needs Go) be
 	elif rm -rf .venv/etcd && mkdir -p .venv/etcd && command -v go >/dev/null && (cd .venv/etcd && go mod init etcd && \
 		go get go.etcd.io/etcd/server/v3@v$(ETCD_VERSION) && go build -o bin/etcd go.etcd.io/etcd/server/v3); then :; \
 	else echo "etcd $(ETCD_VERSION) was not built: put a current Go on the PATH. Any etcd on the PATH is used." >&2; fi
+	@if .venv/ghz/bin/ghz --version 2>&1 | grep -x "v$(GHZ_VERSION)" >/dev/null; then :; \
+	elif command -v go >/dev/null && GOBIN="$(CURDIR)/.venv/ghz/bin" \
+		go install -ldflags "-X main.version=v$(GHZ_VERSION)" github.com/bojand/ghz/cmd/ghz@v$(GHZ_VERSION); then :; \
+	else echo "ghz $(GHZ_VERSION) was not built: put a current Go on the PATH. Any ghz on the PATH is used." >&2; fi
 
 .PHONY: bench
 bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BENCH says (make bench BENCH="unary --quick").

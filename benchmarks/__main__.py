@@ -15,7 +15,7 @@ from . import batches, bulk, failover, lifecycle, unary
 from .errors import BenchmarkFailed, InvalidRun
 from .load import require_h2load
 from .machine import describe_machine
-from .plan import Plan, Progress, clone, quick
+from .plan import FULL_PACE, Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
 from .versus import (
@@ -23,6 +23,7 @@ from .versus import (
     declared,
     documents,
     filters,
+    gateway,
     lookups,
     maintenance,
     scaling,
@@ -46,7 +47,9 @@ TABLES: Mapping[str, RunTable] = {
     "ycsb": ycsb.run_table,
     "maintenance": maintenance.run_table,
     "filters": filters.run_table,
+    "gateway": gateway.run_table,
     "scaling": scaling.run_table,
+    "partitions": scaling.run_partitions_table,
     "declared": declared.run_table,
     "transactions": transactions.run_table,
     "unique": unique.run_table,
@@ -54,6 +57,8 @@ TABLES: Mapping[str, RunTable] = {
     "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
 }
+PACES = {"gateway": gateway.PACE, "scaling": scaling.PACE, "partitions": scaling.PACE}
+"""The tables whose default is not FULL_PACE."""
 
 
 def add_shared_options(parser: argparse.ArgumentParser) -> None:
@@ -110,8 +115,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return found
 
 
-def plan_from(found: argparse.Namespace) -> Plan:
-    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row), replicas=found.replicas)
+def plan_from(found: argparse.Namespace, pace: Pace = FULL_PACE) -> Plan:
+    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row), replicas=found.replicas, pace=pace)
     if found.quick:
         plan = quick(plan)
     if found.engine:
@@ -151,7 +156,8 @@ def main(arguments: Sequence[str]) -> int:
         table: Report(table, shlex.join(["python", "-m", "benchmarks", table, *options]), machine)
         for table in found.tables or TABLES
     }
-    outcomes = [run_and_publish(table, plan_from(found), report, console) for table, report in reports.items()]
+    plans = {table: plan_from(found, PACES.get(table, FULL_PACE)) for table in reports}
+    outcomes = [run_and_publish(table, plans[table], report, console) for table, report in reports.items()]
     return int(not all(outcomes))
 
 

@@ -57,9 +57,9 @@ def field(number: int, content: bytes) -> bytes:
     return varint(number << 3 | LENGTH_DELIMITED) + varint(len(content)) + content
 
 
-def put_request(key: bytes) -> bytes:
+def put_request(key: bytes, value: bytes = VALUE) -> bytes:
     """PutRequest: key = 1, value = 2."""
-    return field(1, key) + field(2, VALUE)
+    return field(1, key) + field(2, value)
 
 
 def range_request(key: bytes) -> bytes:
@@ -67,9 +67,18 @@ def range_request(key: bytes) -> bytes:
     return field(1, key)
 
 
+def prefix_request(prefix: bytes) -> bytes:
+    """RangeRequest: key = 1, range_end = 2."""
+    return field(1, prefix) + field(2, prefix + b"\xff")
+
+
 def transaction(keys: Sequence[bytes]) -> bytes:
+    return transaction_of(map(put_request, keys))
+
+
+def transaction_of(put_requests: Iterable[bytes]) -> bytes:
     """TxnRequest: success = 2, of RequestOp: request_put = 2. Without a comparison it always succeeds."""
-    return b"".join(field(2, field(2, put_request(key))) for key in keys)
+    return b"".join(field(2, field(2, request)) for request in put_requests)
 
 
 class EtcdServers(CountingServers):

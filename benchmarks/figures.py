@@ -45,7 +45,7 @@ class Run:
     """The duration of the slowest call. Only the Python clients report it."""
 
     busiest_cpu_s: float = 0.0
-    """CPU time of the server that has used most. Only runs of the Python clients have it."""
+    """CPU time of the server that has used most. Runs of h2load lack it."""
 
     @property
     def rate(self) -> float:
@@ -103,12 +103,20 @@ class Row:
 
     def ratio(self, system: str, reference: str, measure: Measure) -> float:
         """The median of the ratios within each round. A disturbance that slows a whole round has no effect on it."""
-        return ratio_within_rounds(self.runs[system], self.runs[reference], measure)
+        return median(self.ratios(system, reference, measure))
+
+    def ratios(self, system: str, reference: str, measure: Measure) -> list[float]:
+        """The ratio of each round."""
+        return ratios_of(self.runs[system], self.runs[reference], measure)
 
 
 def ratio_within_rounds(runs: Sequence[Run], others: Sequence[Run], measure: Measure) -> float:
+    return median(ratios_of(runs, others, measure))
+
+
+def ratios_of(runs: Sequence[Run], others: Sequence[Run], measure: Measure) -> list[float]:
     """Infinite if the cost of the others is too small to be measured."""
-    return median(ratio_of(measure(run), measure(other)) for run, other in zip(runs, others, strict=True))
+    return [ratio_of(measure(run), measure(other)) for run, other in zip(runs, others, strict=True)]
 
 
 def ratio_of(measured: float, reference: float) -> float:

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 SYNCS = 100
-TOOLS = ("h2load", "etcd", "mongod", "mongos", "postgres")
+TOOLS = ("h2load", "ghz", "etcd", "mongod", "mongos", "postgres")
 PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo", "psycopg")
 
 
@@ -45,7 +45,8 @@ def processor() -> str:
 
 
 def first_line(command: list[str]) -> str:
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()[0]
+    done = subprocess.run(command, check=True, capture_output=True, text=True)
+    return (done.stdout or done.stderr).splitlines()[0]
 
 
 def sync_ms(folder: Path) -> float:

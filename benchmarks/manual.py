@@ -17,25 +17,26 @@ from ringhold.api.limits import MIB
 from . import backups, continuous_backups, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .errors import BenchmarkFailed
-from .figures import Row, capacity, p50, p99, rate
+from .figures import Row, p50, p99, rate
 from .machine import describe_machine
 from .plan import Plan
 from .report import Cell, Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
-from .versus import maintenance, transactions, unique, ycsb
+from .tables import rounded, table
+from .versus import gateway, maintenance, scaling, transactions, unique, ycsb
 from .versus.comparison import SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
 from .versus.lookups import TICKETS
 from .versus.open_loop import PROCESSES
-from .versus.scaling import CLUSTERS, COMPARED, IDLE
+from .versus.plain_calls import REPEATED
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
 METHOD_PAGE = Path(__file__).parents[1] / "docs" / "internals" / "benchmarks.md"
 README = Path(__file__).parents[1] / "README.md"
 PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
 ENGINES = PLAN.engines
-UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128", "set_other_128"))
+UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128"))
 OURS = name_of("rocksdb")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
 BUDGET_MIB = 512
@@ -43,7 +44,6 @@ SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
 FOLLOW_ROUNDS = 16
-SCALING_IDLE_S = 4.0
 SYSTEMS = (name_of("sqlite"), OURS, OURS + BASELINE_SUFFIX, *PEERS)
 CURRENT_SYSTEMS = (name_of("sqlite"), OURS, *PEERS)
 HEADLINE_SYSTEMS = (name_of("sqlite"), OURS, ETCD, SHARDED, POSTGRESQL)
@@ -53,27 +53,6 @@ PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL:
 FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
 YCSB_RUN_S_MIN = 3.0
 """Shorter runs have too few updates for a p99."""
-
-
-def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table in Markdown. All columns but the first are numbers.
-
-    >>> print(table(["", "ms"], [["Get", "0.5"]]))
-    |  | ms |
-    |---|--:|
-    | Get | 0.5 |
-    """
-    first, *others = (f"| {' | '.join(cells)} |" for cells in (header, *rows))
-    return "\n".join((first, "|---|" + "--:|" * (len(header) - 1), *others))
-
-
-def rounded(number: float) -> str:
-    """Two significant digits, because a second run would not confirm more.
-
-    >>> rounded(5_173), rounded(0.484), rounded(21.2), rounded(4)
-    ('5,200', '0.48', '21', '4')
-    """
-    return f"{float(f'{number:.2g}'):,.10g}"
 
 
 def rates(reports: Mapping[str, Report]) -> str:
@@ -153,21 +132,25 @@ def unique_table(rows: Sequence[Row]) -> str:
     return table(["CPU of the nodes, unique ÷ plain index", *engines], lines)
 
 
-def capacities(report: Report) -> str:
-    """The capacity of each cluster, and the ratios of the others to the smallest."""
-    smallest, *_ = CLUSTERS
-    header = [*CLUSTERS, *(f"{name} ÷ {smallest}" for name in COMPARED)]
-    lines = [
-        [
-            row.title,
-            *(rounded(row.median(name, capacity)) for name in CLUSTERS),
-            *(rounded(row.ratio(name, smallest, capacity)) for name in COMPARED),
-        ]
-        for row in report.rows
-    ]
-    idle = [f"{rounded(each.value)} %" for each in report.figures if each.name == IDLE]
-    lines.append(["Share of a core that an idle node uses", *idle, *[""] * len(COMPARED)])
-    return table(["capacity, per s", *header], lines)
+def gateway_tables(rows: Sequence[Row]) -> str:
+    """Rates with many calls in flight, and the latencies of one caller. Only the printed report has the baseline."""
+    secured_name = gateway.secured_name_of("rocksdb")
+    renamed = [replace(row, runs={OURS: row.runs[secured_name]}) if secured_name in row.runs else row for row in rows]
+    concurrent = [row for row in renamed if gateway.ROWS[row.name].in_flight > 1]
+    single = [row for row in renamed if gateway.ROWS[row.name].in_flight == 1]
+    heading = f"Per second, {gateway.IN_FLIGHT} in flight (server CPU per call, µs)"
+    rates_and_cpu = by_system(heading, concurrent, rate_and_cpu_cell, CURRENT_SYSTEMS)
+    return f"{rates_and_cpu}\n\n{by_system('ms, p50 (p99)', single, latency_cell, CURRENT_SYSTEMS)}"
+
+
+def rate_and_cpu_cell(row: Row, system: str) -> str:
+    return f"{rounded(row.median(system, rate))} ({rounded(row.median(system, maintenance.cpu_us))})"
+
+
+def repetitions(report: Report) -> str:
+    """A paragraph about the runs that were repeated because calls failed, or nothing."""
+    count = sum(title.startswith(REPEATED) and BASELINE_SUFFIX not in title for title in report.facts)
+    return f"\n\nRuns that were repeated because calls failed: {count}." if count else ""
 
 
 def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
@@ -220,21 +203,25 @@ def overload_remarks(runs: overload.Runs) -> str:
 
 
 def memory_table(reports: Mapping[str, Report]) -> str:
-    idle = figure_rows(reports["lifecycle"], {"idle_memory": "idle, MB"})  # `capacities` has its CPU time
+    idle = figure_rows(reports["lifecycle"], {"idle_memory": "idle, MB"})  # `scaling` has its CPU time
     peaks = [f"{memory.highest_peak_bytes(each, BUDGET_MIB, seconds=3.0) // MIB}" for each in ENGINES]
     return table(["one node", *ENGINES], [*idle, [f"peak with a budget of {BUDGET_MIB} MiB, MiB", *peaks]])
 
 
-def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
+def origin(machine: Mapping[str, str], reports: Iterable[Report] = (), tools: Iterable[str] = ()) -> str:
     """When and on what a table was measured, with the versions of the other systems that are in it."""
     versions = [machine["python"], f"grpcio {machine['grpcio']}"]
     systems = {system for report in reports for row in report.rows for system in row.runs}
     for name, (tool, client) in PROGRAMS.items():
         if any(name in system for system in systems):
-            version = re.search(r"\d+(\.\d+)+", machine[tool])[0]
-            versions.append(f"{name} {version} with {client} {machine[client]}")
+            versions.append(f"{name} {version_in(machine[tool])} with {client} {machine[client]}")
+    versions += [f"{tool} {version_in(machine[tool])}" for tool in tools]
     hardware = f"{machine['processor']}, {machine['memory']}; {machine['disk']}"
     return f"Measured on {time.strftime('%Y-%m-%d')}: {hardware}; {', '.join(versions)}."
+
+
+def version_in(text: str) -> str:
+    return re.search(r"\d+(\.\d+)+", text)[0]
 
 
 def with_sections(page: str, sections: Mapping[str, str]) -> str:
@@ -265,6 +252,10 @@ def write(page: Path, sections: Mapping[str, str], footer: str = "") -> None:
     texts = {name: f"{text}\n\n{footer}".rstrip() for name, text in sections.items() if text}
     page.write_text(with_sections(page.read_text(), texts))
     print(f"written to {page}: {', '.join(texts)}")
+
+
+def at_least(pace: Pace, lowest: Pace) -> Pace:
+    return Pace(max(pace.rounds, lowest.rounds), max(pace.run_s, lowest.run_s))
 
 
 def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -298,8 +289,21 @@ def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("scaling", replace(plan, idle_s=SCALING_IDLE_S), machine)
-    write(PAGE, {"scaling": capacities(report)}, origin(machine))
+    report = measure("scaling", replace(plan, pace=at_least(plan.pace, scaling.PACE)), machine)
+    idle = [each.value for each in report.figures if each.name == "idle"]
+    remark = f"An idle node uses {rounded(min(idle))} to {rounded(max(idle))} % of a core."
+    write(PAGE, {"scaling": f"{report.summary}\n\n{remark}{repetitions(report)}"}, origin(machine))
+
+
+def partitions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("partitions", replace(plan, pace=at_least(plan.pace, scaling.PACE)), machine)
+    write(PAGE, {"partitions": report.summary}, origin(machine))
+
+
+def gateway_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("gateway", replace(plan, pace=at_least(plan.pace, gateway.PACE)), machine)
+    footer = origin(machine, tools=["etcd"])
+    write(PAGE, {"gateway": gateway_tables(report.rows) + repetitions(report)}, footer)
 
 
 def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -358,7 +362,9 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "ycsb": (ycsb_stage, {"rocksdict", *FOR_PEERS}),
     "maintenance": (maintenance_stage, {"rocksdict", *PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL]}),
     "filters": (filters_stage, {"mongod", "pymongo"}),
-    "scaling": (scaling_stage, {"rocksdict"}),
+    "gateway": (gateway_stage, {"ghz", "etcd", "rocksdict"}),
+    "scaling": (scaling_stage, {"ghz", "rocksdict"}),
+    "partitions": (partitions_stage, {"rocksdict"}),
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", *FOR_PEERS}),
     "unique": (unique_stage, {"rocksdict"}),

@@ -46,6 +46,8 @@ class Report:
     figures: list[Figure] = field(default_factory=list)
     facts: dict[str, str] = field(default_factory=dict)
     """Further results that have no target, by their titles."""
+    summary: str = ""
+    """A table in Markdown with the main results."""
 
     def write(self, path: Path) -> None:
         found = {
@@ -57,6 +59,7 @@ class Report:
             "duration": [asdict(duration) for duration in self.durations],
             "figures": [{**asdict(figure), "reached": figure.is_reached} for figure in self.figures],
             "facts": self.facts,
+            "summary": self.summary,
         }
         path.write_text(json.dumps(found, indent=2) + "\n")
 
@@ -74,6 +77,8 @@ class Report:
             console.print(figure_table(self.figures))
         for title, text in self.facts.items():
             console.print(f"  {title}: {text}", highlight=False)
+        if self.summary:
+            console.print(f"\n{self.summary}\n", highlight=False, markup=False)
 
     def publish(self, console: Console, folder: Path, *more: Table) -> None:
         """Print the report and further tables, and write the report to a file in the folder, named by the time."""

@@ -14,14 +14,11 @@ from .systems import ETCD, Systems, name_of, running_systems
 from .workloads import Workload
 
 IN_FLIGHT = (1, 32, 128)
-AT_SATURATION = (32, 128)
 TARGETS = (
     ("get_32", ECHO, 2.5),
     ("get_128", ECHO, 2.5),
     ("get_32", ETCD, 1.0),
     ("get_128", ETCD, 1.0),
-    ("get_other_32", ECHO, 1.0),
-    ("get_other_128", ECHO, 1.0),
     ("set_32", ECHO, 0.75),
     ("set_128", ECHO, 1.1),
     ("set_128", ETCD, 0.45),
@@ -43,16 +40,6 @@ def comparisons(systems: Systems) -> Iterator[Comparison]:
     for in_flight in IN_FLIGHT:
         yield Comparison(f"get_{in_flight}", f"Get, {in_flight} in flight", list(gets(systems, in_flight)))
         yield Comparison(f"set_{in_flight}", f"Set, {in_flight} in flight", list(sets(systems, in_flight)))
-    for in_flight in AT_SATURATION:
-        yield from forwarded(systems, in_flight)
-
-
-def forwarded(systems: Systems, in_flight: int) -> Iterator[Comparison]:
-    """Requests to the node after the leader, which forwards them."""
-    gets = list(systems.against_echo(lambda each: each.gets(in_flight, distance=1)))
-    yield Comparison(f"get_other_{in_flight}", f"Get through another gateway, {in_flight} in flight", gets)
-    sets = list(systems.against_echo(lambda each: each.sets(in_flight, distance=1)))
-    yield Comparison(f"set_other_{in_flight}", f"Set through another gateway, {in_flight} in flight", sets)
 
 
 def gets(systems: Systems, in_flight: int) -> Iterator[Case]:

@@ -152,12 +152,12 @@ class Workloads:
         for key in self._keys:
             gateway.call("Set", self._set_request(key))
 
-    def gets(self, in_flight: int, *, distance: int = 0) -> Workload:
-        """Gets at the key's leader, or at the node `distance` positions after it."""
-        return self._of_keys("Get", get_request, in_flight, distance)
+    def gets(self, in_flight: int) -> Workload:
+        """Gets at the key's leader."""
+        return self._of_keys("Get", get_request, in_flight)
 
-    def sets(self, in_flight: int, *, distance: int = 0) -> Workload:
-        return self._of_keys("Set", self._set_request, in_flight, distance)
+    def sets(self, in_flight: int) -> Workload:
+        return self._of_keys("Set", self._set_request, in_flight)
 
     def batches(self, keys: int = BATCH_KEYS) -> Workload:
         """Batches of keys of all partitions, to all nodes."""
@@ -173,7 +173,7 @@ class Workloads:
     def _set_request(self, key: bytes) -> kv_pb2.SetRequest:
         return set_request(key, self._value)
 
-    def _of_keys(self, method: str, request_of: Callable[[bytes], Message], in_flight: int, distance: int) -> Workload:
+    def _of_keys(self, method: str, request_of: Callable[[bytes], Message], in_flight: int) -> Workload:
         """One stream per key, with `in_flight` requests in all.
 
         If there are fewer requests than keys, the keys alternate.
@@ -182,13 +182,13 @@ class Workloads:
 
         def streams(number: int) -> list[Stream]:
             shares = dict(spread(self._keys, in_flight, number))
-            placed = self._with_addresses(list(shares), distance)
+            placed = self._with_addresses(list(shares))
             return [stream(method, address, request_of(key), shares[key]) for address, key in placed]
 
         return Workload(method, full_name(method), streams, answer_bytes)
 
-    def _with_addresses(self, keys: Sequence[bytes], distance: int) -> Iterator[tuple[str, bytes]]:
-        """Each key with the address of the node `distance` positions after its current leader.
+    def _with_addresses(self, keys: Sequence[bytes]) -> Iterator[tuple[str, bytes]]:
+        """Each key with the address of its current leader.
 
         Raises BenchmarkFailed.
         """
@@ -197,7 +197,7 @@ class Workloads:
             leader = leader_of(topology, key)
             if leader is None:
                 raise BenchmarkFailed(f"the leader of {key!r} is unknown")
-            yield self._addresses[(leader + distance) % len(self._addresses)], key
+            yield self._addresses[leader], key
 
 
 def full_name(method: str) -> str:

@@ -222,7 +222,14 @@ def start_ringhold(
     return Contestant(name, "ringhold", cluster, stack, source)
 
 
-def start_secured(name: str, folder: Path, stack: ExitStack, engine: str) -> Contestant:
+def start_secured(
+    name: str,
+    folder: Path,
+    stack: ExitStack,
+    engine: str,
+    source: Path | None = None,
+    environment: Mapping[str, str] | None = None,
+) -> Contestant:
     """Ringhold with TLS on all connections, whose client is a user with permissions for records and indexes."""
     certificates, token_file = folder / "certificates", folder / "token"
     ports = ports_of(folder)
@@ -231,8 +238,8 @@ def start_secured(name: str, folder: Path, stack: ExitStack, engine: str) -> Con
         authority = CertificateAuthority.load(certificates)
         for number in range(NODES):
             authority.create_node(f"node-{number + 1}", [])
-    cluster = stack.enter_context(Cluster(folder, engine, certificates=certificates, ports=ports))
-    secured = Contestant(name, "ringhold", cluster, stack)
+    cluster = Cluster(folder, engine, source, environment=environment, certificates=certificates, ports=ports)
+    secured = Contestant(name, "ringhold", stack.enter_context(cluster), stack, source)
     secured.access = Access(cluster.addresses, str(certificates / "ca.crt"))
     if not token_file.exists():
         cluster.wait_until_ready()

@@ -1,100 +1,161 @@
-"""`python -m benchmarks scaling`: what more nodes gain, and what more partitions cost.
+"""`python -m benchmarks scaling` measures what more nodes gain, and `partitions` what more partitions cost.
 
 All nodes share this machine, so a cluster's rate says nothing. Its *capacity* is one divided by the CPU time that its
 busiest node spends on an operation: the rate that it would have with a core for each node.
+
+The callers grow with the nodes. Otherwise each node of a larger cluster would get smaller batches, and seem slower.
 """
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from ringhold.node.config import PARTITIONS_DEFAULT
 
 from ..figures import Figure, Row, capacity
+from ..ghz import require_ghz
 from ..plan import Plan, Progress
 from ..report import Report
-from ..rounds import Comparison
-from ..servers import Cluster
-from . import lookups, transactions
-from .comparison import load
+from ..rounds import Case, Comparison, Pace
+from ..servers import UNSCRUBBED, Cluster
+from ..tables import ratio_with_spread, table, with_spread
+from . import comparison, lookups, plain_calls, transactions
 from .contestants import ClientCase, Contestant, measure_in_turns
-from .program import Task
+from .plain_calls import ENGINE_CALLS, PlainCase
+from .program import LOADERS, Task
+from .records import FEW_MATCHES
 
 ENGINE = "rocksdb"
-RECORDS = 30_000
-CLUSTERS = {
-    "3 nodes": (3, PARTITIONS_DEFAULT),
-    "6 nodes": (6, PARTITIONS_DEFAULT),
-    "9 nodes": (9, PARTITIONS_DEFAULT),
-    "3 nodes with 128 partitions": (3, 128),
+RECORDS = 10_000
+RECORDS_OF_LOAD = 60_000
+"""Enough for the load to be a row of its own."""
+PACE = Pace(rounds=5, run_s=3.0)
+SIZES = {"3 nodes": 3, "6 nodes": 6, "9 nodes": 9}
+PARTITIONS = {f"{count} partitions": count for count in (PARTITIONS_DEFAULT, 128)}
+
+
+class Load(NamedTuple):
+    """`workload` is one of ENGINE_CALLS if the load is plain gRPC, and otherwise one of the Python client."""
+
+    title: str
+    workload: str
+    callers_per_node: int
+    is_plain: bool = False
+
+
+ROWS = {
+    "plain_get": Load("Get, plain gRPC", "get", 64, is_plain=True),
+    "plain_index": Load(f"GetByIndex, {FEW_MATCHES} matches, plain gRPC", "index", 64, is_plain=True),
+    "get": Load("Get, Python", "get", 64),
+    **{name: Load(f"{title}, Python", name, 16) for name, title in lookups.QUERIES.items()},
+    "plain_set": Load("Set, plain gRPC", "set", 64, is_plain=True),
+    "set": Load("Set, Python", "set", 64),
+    "transfer": Load("Transfer, Python", "transfer", 16),
 }
-"""The numbers of nodes and partitions."""
-COMPARED = ("9 nodes", "3 nodes with 128 partitions")
-SETTERS_PER_NODE = 64
-TITLES = {
-    "get": "Get, 64 callers",
-    "set": f"Set, {SETTERS_PER_NODE} callers for each node",
-    **{name: f"{title}, {lookups.CALLERS} callers" for name, title in lookups.QUERIES.items()},
-    "equality_64": f"{lookups.QUERIES['equality']}, 64 callers",
-    "transfer": f"Transfer, {transactions.CALLERS} callers",
-}
-GAINS_MIN = {"set": 2.2, "unique": 2.2, "shard_key": 2.2, "equality_64": 1.6}
-"""Of nine nodes over three, in the rows that must scale."""
-IDLE = "idle"
+"""Writes come last, because they leave background work."""
+SCALING_ROWS = ("plain_get", "plain_index", "plain_set", "get", "equality", "set")
+PARTITIONS_ROWS = ("get", "unique", "shard_key", "equality", "set", "transfer")
+"""The rows of each table, unless the plan names others."""
+GAINS_MIN = {"plain_get": 2.0, "plain_set": 2.0, "plain_index": 1.5}
+"""Of nine nodes over three. The busiest node leads 4 partitions instead of 11, so the limit is 2.75."""
+IDLE_S_MAX = 2.0
 IDLE_PERCENT_MAX = 1.5
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
-    plan.check_rows(tuple(TITLES))
+    loads = chosen_loads(plan, SCALING_ROWS)
     stored = plan.stored or RECORDS
     with ExitStack() as stack:
         contestants = []
-        for name in CLUSTERS:
+        for name, nodes in SIZES.items():
             progress(f"starting {name}")
-            contestants.append(each := start(name, folder / name.replace(" ", "-"), stack))
+            contestants.append(each := start(name, folder, stack, nodes=nodes))
             with each.turn():
-                percent = idle_percent(each, plan.idle_s)
-            report.figures.append(Figure(IDLE, f"Idle, {name}", percent, "% of a core", IDLE_PERCENT_MAX))
-        report.rows.append(load(contestants, stored, plan.pace.rounds, progress))
-        for each in contestants:
-            progress(f"preparing {each.name}")
-            with each.turn():
-                lookups.load_tickets(each, min(stored, lookups.TICKETS))
-                transactions.open_accounts(each)
-                each.reopen()
-        rows = [
-            Comparison(name, title, [ClientCase(each.name, each, tasks_of(each, stored)[name]) for each in contestants])
-            for name, title in TITLES.items()
-            if plan.includes(name)
-        ]
-        report.rows += measure_in_turns(contestants, rows, plan.pace, progress)
+                percent = idle_percent(each, min(plan.idle_s, IDLE_S_MAX))
+                each.run(Task("load", LOADERS, stored, end=stored))
+                prepare(each, loads, stored)
+            report.figures.append(Figure("idle", f"Idle, {name}", percent, "% of a core", IDLE_PERCENT_MAX))
+        report.rows += measure_in_turns(contestants, rows_of(loads, contestants, stored, report), plan.pace, progress)
     report.figures += figures_of(report.rows)
+    report.summary = capacities(report.rows)
 
 
-def start(name: str, folder: Path, stack: ExitStack) -> Contestant:
-    nodes, partitions = CLUSTERS[name]
-    cluster = stack.enter_context(Cluster(folder, ENGINE, nodes=nodes, options=("--partitions", str(partitions))))
+def run_partitions_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
+    """Raises BenchmarkFailed, InvalidRun."""
+    loads = chosen_loads(plan, PARTITIONS_ROWS)
+    stored = plan.stored or RECORDS_OF_LOAD
+    with ExitStack() as stack:
+        contestants = []
+        for name, partitions in PARTITIONS.items():
+            progress(f"starting {name}")
+            contestants.append(each := start(name, folder, stack, partitions=partitions))
+            with each.turn():
+                pass
+        report.rows.append(comparison.load(contestants, stored, plan.pace.rounds, progress))
+        for each in contestants:
+            with each.turn():
+                prepare(each, loads, stored)
+        report.rows += measure_in_turns(contestants, rows_of(loads, contestants, stored, report), plan.pace, progress)
+    report.summary = capacities(report.rows)
+
+
+def chosen_loads(plan: Plan, defaults: Sequence[str]) -> dict[str, Load]:
+    """Raises BenchmarkFailed."""
+    plan.check_rows(tuple(ROWS))
+    loads = {name: load for name, load in ROWS.items() if name in (plan.rows or defaults)}
+    if any(load.is_plain for load in loads.values()):
+        require_ghz()
+    return loads
+
+
+def start(
+    name: str, parent: Path, stack: ExitStack, *, nodes: int = 3, partitions: int = PARTITIONS_DEFAULT
+) -> Contestant:
+    folder, options = parent / name.replace(" ", "-"), ("--partitions", str(partitions))
+    cluster = stack.enter_context(Cluster(folder, ENGINE, nodes=nodes, options=options, environment=UNSCRUBBED))
     return Contestant(name, "ringhold", cluster, stack)
 
 
 def idle_percent(contestant: Contestant, seconds: float) -> float:
     """The share of a core that a node uses on average. Needs a turn."""
-    time.sleep(seconds / 2)  # for the work that follows a start
+    time.sleep(seconds)  # for the work that follows a start
     before_s = contestant.servers.cpu_s()
     time.sleep(seconds)
     return 100 * (contestant.servers.cpu_s() - before_s) / seconds / len(contestant.servers.servers)
 
 
-def tasks_of(contestant: Contestant, stored: int) -> Mapping[str, Task]:
-    return {
-        "get": Task("get", 64, stored),
-        "set": Task("set", SETTERS_PER_NODE * len(contestant.servers.servers), stored),
-        **{name: Task(name, lookups.CALLERS, min(stored, lookups.TICKETS)) for name in lookups.QUERIES},
-        "equality_64": Task("equality", 64, min(stored, lookups.TICKETS)),
-        "transfer": Task("transfer", transactions.CALLERS, transactions.ACCOUNTS),
-    }
+def prepare(contestant: Contestant, loads: Mapping[str, Load], stored: int) -> None:
+    """Write what the loads need besides the records of the Python client's Gets. Needs a turn."""
+    if any(load.is_plain for load in loads.values()):
+        plain_calls.load(contestant, stored)
+    if loads.keys() & lookups.QUERIES.keys():
+        lookups.load_tickets(contestant, min(stored, lookups.TICKETS))
+    if "transfer" in loads:
+        transactions.open_accounts(contestant)
+
+
+def rows_of(
+    loads: Mapping[str, Load], contestants: Sequence[Contestant], stored: int, report: Report
+) -> list[Comparison]:
+    return [
+        Comparison(name, load.title, [case_of(load, each, stored, report) for each in contestants])
+        for name, load in loads.items()
+    ]
+
+
+def case_of(load: Load, contestant: Contestant, stored: int, report: Report) -> Case:
+    nodes = len(contestant.servers.servers)
+    if load.is_plain:
+        call = ENGINE_CALLS[load.workload]
+        return PlainCase(contestant, call, report, stored=stored, in_flight=load.callers_per_node, gateways=nodes)
+    if load.workload in lookups.QUERIES:
+        stored = min(stored, lookups.TICKETS)
+    elif load.workload == "transfer":
+        stored = transactions.ACCOUNTS
+    return ClientCase(contestant.name, contestant, Task(load.workload, load.callers_per_node * nodes, stored))
 
 
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
@@ -102,3 +163,18 @@ def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
         if least := GAINS_MIN.get(row.name):
             gain = row.ratio("9 nodes", "3 nodes", capacity)
             yield Figure(row.name, f"{row.title}, 9 nodes", gain, "of the capacity of 3", least, is_at_least=True)
+
+
+def capacities(rows: Sequence[Row]) -> str:
+    """The capacity of the first cluster and the ratios of the others to it, each with its spread over the rounds."""
+    first, *others = rows[0].runs
+    lines = [
+        [
+            row.title,
+            with_spread([capacity(run) for run in row.runs[first]]),
+            *(ratio_with_spread(row.ratios(other, first, capacity)) for other in others),
+        ]
+        for row in rows
+    ]
+    header = ["Capacity: median (lowest to highest)", f"{first}, per s", *(f"{other} ÷ {first}" for other in others)]
+    return table(header, lines)

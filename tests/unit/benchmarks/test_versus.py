@@ -2,6 +2,7 @@
 
 import json
 from collections import Counter
+from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from random import Random
@@ -9,12 +10,12 @@ from statistics import mean
 
 import pytest
 
-from benchmarks import manual
+from benchmarks import ghz, manual
 from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
-from benchmarks.errors import BenchmarkFailed
+from benchmarks.errors import BenchmarkFailed, InvalidRun
 from benchmarks.figures import Percentiles, Row, Run
 from benchmarks.report import Report, wide_console
-from benchmarks.versus import comparison, lookups, records, scaling, transactions, unique
+from benchmarks.versus import comparison, gateway, lookups, records, scaling, transactions, unique
 from benchmarks.versus.program import (
     Task,
     call_at_once,
@@ -59,11 +60,52 @@ def test_tickets_have_their_routes() -> None:
 
 def test_capacity_is_that_of_the_busiest_node() -> None:
     """Neither the rate nor the CPU time of the other nodes counts."""
-    busiest_s = dict(zip(scaling.CLUSTERS, (0.9, 0.5, 0.3, 1.8), strict=True))
-    runs = {name: [Run(900, 2.0, 2.0, Percentiles(1, 1, 1), busiest_cpu_s=each)] for name, each in busiest_s.items()}
-    report = Report("scaling", "", {}, [Row("set", "Set", runs)])
-    assert [(each.value, each.is_reached) for each in scaling.figures_of(report.rows)] == [(3, True)]
-    assert "| Set | 1,000 | 1,800 | 3,000 | 500 | 3 | 0.5 |" in manual.capacities(report)
+    busiest_s = dict(zip(scaling.SIZES, ((0.9, 0.9, 1.8), (0.5, 0.6, 0.6), (0.3, 0.45, 0.45)), strict=True))
+    runs = {
+        name: [Run(900, 2.0, 2.0, Percentiles(1, 1, 1), busiest_cpu_s=each) for each in rounds]
+        for name, rounds in busiest_s.items()
+    }
+    rows = [Row("plain_set", "Set", runs)]
+    assert [(each.value, each.is_reached) for each in scaling.figures_of(rows)] == [(3, True)]
+    assert "| Set | 1,000 (500 to 1,000) | 1.80 (1.50 to 3.00) | 3.00 (2.00 to 4.00) |" in scaling.capacities(rows)
+
+
+def test_the_gateway_tables_compare_with_etcd_and_the_baseline() -> None:
+    """The printed table has the ratios. The page leaves out the baseline, and shows TLS in its engine's column."""
+    ours, baseline, etcd = ([Run(calls, 1.0, 1.0, Percentiles(500 / calls, 2, 2))] for calls in (1000, 250, 2000))
+    runs = {manual.OURS: ours, f"{manual.OURS}, baseline": baseline, "etcd": etcd}
+    rows = [
+        Row("get", "Get", runs),
+        Row("secured_index", "TLS", {f"{manual.OURS}, TLS": ours}),
+        Row("get_1", "1", runs),
+    ]
+    line = "| Get; rocksdb | 1,000 | 0.50 (0.50 to 0.50) | 1,000 | 0.25 (0.25 to 0.25) | 0.5 | 0.25 (0.25 to 0.25) |"
+    assert line in gateway.summary(rows)
+    page = manual.gateway_tables(rows).splitlines()
+    assert {"| Get | 1,000 (1,000) | 2,000 (500) |", "| TLS | 1,000 (1,000) |  |", "| 1 | 0.5 (2) | 0.25 (2) |"} <= {
+        *page
+    }
+
+
+def test_one_failed_call_of_ghz_invalidates_the_run() -> None:
+    """The time and the CPU time of a valid run count from the first request of any process to the last response."""
+
+    def report(ended: str, status: str) -> dict[str, object]:
+        return {
+            "count": 1,
+            "statusCodeDistribution": {status: 1},
+            "errorDistribution": {} if status == "OK" else {"overloaded": 1},
+            "details": [{"timestamp": f"2027-01-01T00:00:{ended}Z", "latency": 250_000_000}],
+        }
+
+    first = report("01.250000000", "OK")
+    midnight_s = datetime.fromisoformat("2027-01-01T00:00:00Z").timestamp()
+    samples = [ghz.CpuSample(midnight_s + second, [second / 4, second / 2]) for second in range(5)]
+    run = ghz.run_of([first, report("03", "OK")], samples)
+    assert (run.operations, run.seconds, run.latency.p50_ms) == (2, 2.0, 250)
+    assert (run.server_cpu_s, run.busiest_cpu_s) == (1.5, 1.0)
+    with pytest.raises(InvalidRun, match="1 of 2 calls have failed, such as: overloaded"):
+        ghz.run_of([first, report("03", "ResourceExhausted")], samples)
 
 
 async def test_a_wrong_answer_fails_the_run() -> None:
@@ -155,6 +197,7 @@ def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     results = ["comparison", "secured", "declared", "rates", "failover", "memory", "overload", "transactions"]
     results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique", "ycsb", "maintenance"]
+    results += ["gateway", "partitions"]
     for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, ["shortcuts"]), (manual.README, ["headline"])):
         assert manual.with_sections(page.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
 
