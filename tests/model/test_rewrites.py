@@ -9,7 +9,7 @@ from typing import Annotated
 
 import pytest
 from model.cluster import client_of
-from pydantic import AfterValidator, BaseModel, Field, create_model, model_validator
+from pydantic import AfterValidator, BaseModel, Field, OnErrorOmit, create_model, model_validator
 from support.virtual_time import virtual_time
 
 from ringhold import Codec, Index
@@ -160,3 +160,23 @@ async def test_an_update_hides_nothing_from_an_index_and_revives_no_excluded_fie
         await client.set("v", '{"email": "a", "password": "old"}')
         await client.with_codec(Codec.json(User)).update("v", lambda _: User(email="a"))
         assert (await client.get("v")).value == b'{"email":"a"}'
+
+
+@virtual_time
+async def test_an_index_changes_the_stored_form_of_no_other_field():
+    """Neither does an excluded field in a typed view."""
+
+    class User(BaseModel):
+        __indexes__ = (Index("by_email", "email"), Index("by_group", "groups"))
+        email: Annotated[str, AfterValidator(str.lower)]
+        age: int
+        groups: list[OnErrorOmit[int]]
+        password: str = Field("", exclude=True)
+
+    async with client_of() as client:
+        stored = {"email": "Ann", "age": "30", "groups": ["admins", 1], "password": "secret"}
+        users = client.collection(User, prefix="u/", on_loss="allow")
+        for records, email in (users, "ann"), (client.namespace("u/").with_codec(Codec.json(User)), "Ann"):
+            await client.set("u/1", json.dumps(stored))
+            await records.update("1", lambda user: user.model_copy(update={"groups": [1, 2]}))
+            assert json.loads((await client.get("u/1")).value) == stored | {"email": email, "groups": ["admins", 1, 2]}

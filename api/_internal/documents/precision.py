@@ -4,8 +4,7 @@ A float holds about 16 digits, and Python's times hold microseconds. All values 
 """
 
 import re
-from collections import defaultdict, deque
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable
 from contextlib import suppress
 from datetime import datetime, time, timedelta
 from decimal import Decimal
@@ -13,10 +12,10 @@ from typing import Any
 
 import msgspec
 from msgspec import Raw
-from msgspec.json import encode
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 _NANOSECONDS = re.compile(r"(?<=\.[0-9]{6})[0-9]+")
+_PUNCTUATION = re.compile(r"[\W_]+")
 
 
 def is_read_as(stored: Any, loaded: Any) -> bool:
@@ -28,20 +27,14 @@ def is_read_as(stored: Any, loaded: Any) -> bool:
     return stored == loaded or any(each == _value(loaded) for each in _readings(stored))
 
 
-def restored(stored: list[Any], before: list[Any], after: list[Any], restore: Callable[[Any, Any], Any]) -> list[Any]:
-    """Returns `after`, with `restore(stored scalar, scalar)` for each scalar that it has taken over from `before`.
+def rough_forms(scalar: Any) -> list[Hashable]:
+    """Returns what usually remains of a scalar when a model converts or normalizes it. Equal forms prove nothing.
 
-    `before` is `stored` after decoding and encoding. Either step may reorder it, so scalars are matched by value.
+    >>> rough_forms(" Ann-Marie")
+    ['annmarie']
     """
-    unchanged = set(map(encode, before))
-    by_value = {_value(each): encode(each) for each in before}
-    sources: defaultdict[bytes, deque[Any]] = defaultdict(deque)
-    for each in stored:
-        if (text := encode(each)) in unchanged:
-            sources[text].append(each)
-        elif matches := [by_value[reading] for reading in _readings(each) if reading in by_value]:
-            sources[matches[0]].append(each)
-    return [restore(queue.popleft(), each) if (queue := sources[encode(each)]) else each for each in after]
+    letters = _PUNCTUATION.sub("", _text(scalar)).casefold().lstrip("0")
+    return [each for each in (*_readings(scalar), _value(scalar), letters or None) if each is not None]
 
 
 def in_type_of(stored: Any, written: Any) -> Any:

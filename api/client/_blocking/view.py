@@ -196,7 +196,8 @@ class View(Generic[Decoded]):
 
             merged = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json).updated(value)
             # A field that the type reads but never writes must not come back with its old value.
-            return merged if is_same(self.codec.decode(merged), self.codec.decode(encoded)) else encoded
+            found = self.codec.decode(merged)
+            return merged if is_same(found, value) or is_same(found, self.codec.decode(encoded)) else encoded
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
             return encoded  # a value that does not decode is replaced
 

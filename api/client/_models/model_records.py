@@ -1,18 +1,24 @@
-"""Writes an object over the record that it was loaded from, and keeps the fields and digits that its model lacks.
+"""Writes an object over the record that it was loaded from, and keeps the fields, elements and digits that it lacks.
 
 Three documents are compared: the stored one, what the model writes for the object that it has loaded, and what it
-writes for the new one. What only the first has is unknown to the model. See docs/guide/models.md.
+writes for the new one. What only the first has is unknown to the model. See docs/guide/schema-migrations.md.
 """
 
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import Any, TypeAlias
 
 import msgspec
 
-from ..._internal.documents.precision import in_type_of, is_read_as, restored
+from ..._internal.documents.precision import in_type_of, is_read_as
+from .array_matching import earlier_positions, similar_positions, stored_positions
 from .model_objects import fields_of, is_same, members
 from .models import ModelField, is_model, is_root_model, model_fields, parsed, unchecked_json
+
+FieldPath: TypeAlias = tuple[str, ...]
+"""The stored names of the model fields that lead to a value, without positions and the keys of dictionaries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +27,7 @@ class Written:
 
     document: Any
     value: Any
+    path: FieldPath = ()
 
     def unwrapped(self) -> Any:
         value = self.value
@@ -39,13 +46,13 @@ class Written:
         value = self.unwrapped()
         if isinstance(self.document, list):
             elements = members(value) or {}
-            return {position: Written(each, elements.get(position)) for position, each in enumerate(self.document)}
+            return {at: Written(each, elements.get(at), self.path) for at, each in enumerate(self.document)}
         if is_model(type(value)):
             by_name = fields_of(value)
             values = {name: by_name[field.name] for name, field in self.fields().items()}
-        else:
-            values = {str(name): each for name, each in (members(value) or {}).items()}
-        return {name: Written(each, values.get(name)) for name, each in self.document.items()}
+            return {name: Written(each, values.get(name), (*self.path, name)) for name, each in self.document.items()}
+        values = {str(name): each for name, each in (members(value) or {}).items()}
+        return {name: Written(each, values.get(name), self.path) for name, each in self.document.items()}
 
 
 class LoadedRecord:
@@ -57,8 +64,10 @@ class LoadedRecord:
         self.value = load(stored)
         self._load = load
         self._dump = dump
-        self._stored = parsed(stored)
+        self._original = parsed(stored)
+        self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
         self._before = parsed(dump(self.value))
+        self._positions_by_array: dict[int, dict[int, int]] = {}
 
     def forget(self, steps: Sequence[ModelField]) -> None:
         """The field at the end of the steps will be replaced as a whole, with any unknown fields in it."""
@@ -70,44 +79,82 @@ class LoadedRecord:
 
     def rewritten(self, value: Any) -> bytes:
         """The JSON of `value` as the model writes it, with the unknown fields and the digits of the record."""
-        return self._text(value, Overlay())
+        return self._text(value, Overlay(self._stored_positions))
 
     def migrated(self) -> bytes:
         """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
-        return self._text(self.value, Overlay(in_type_of))
+        return self._text(self.value, Overlay(self._stored_positions, restore=in_type_of))
 
-    def updated(self, value: Any, index_entries: Callable[[bytes], object] | None = None) -> bytes:
-        """Like `rewritten`, but a field that has not changed stays as it is stored.
+    def updated(self, value: Any, index_entries: Callable[[bytes], object] = lambda text: None) -> bytes:
+        """Like `rewritten`, but a value that has not changed stays as it is stored.
 
         The model may read it with a loss, as a float does with digits, or an enum with a member of a newer version.
+        A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         """
-        spared = self._text(value, SparingOverlay())
-        if self._stored == self._before or spared == (rewritten := self.rewritten(value)):
+        spared = self._text(value, overlay := Overlay(self._stored_positions, spares=lambda path: True))
+        if not overlay.spared or spared == (result := self.rewritten(value)):
             return spared
-        if index_entries is not None and index_entries(spared) != index_entries(rewritten):
-            return rewritten  # queries and unique indexes must see the value that the application has written
-        # A validator that upgrades old records may misread a mix of old and new fields.
-        meant = self._as_read(rewritten)
-        is_misread = meant is not None and self._as_read(spared) != meant and self._as_read(meant) == meant
-        return rewritten if is_misread else spared
+        entries, meant = index_entries(result), self._as_read(result)
+
+        def is_faithful(text: bytes) -> bool:
+            if index_entries(text) != entries:
+                return False  # queries and unique indexes must see the value that the application has written
+            # A validator that upgrades old records may misread a mix of old and new fields.
+            return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
+
+        if is_faithful(spared):
+            return spared
+        harmless: set[FieldPath] = set()
+        for path in sorted(overlay.spared):
+            text = self._text(value, Overlay(self._stored_positions, spares={*harmless, path}.__contains__))
+            if is_faithful(text):
+                harmless.add(path)
+                result = text
+        return result
 
     def _text(self, value: Any, overlay: "Overlay") -> bytes:
         own = self._dump(value)
         document = overlay.merged(self._stored, Written(self._before, self.value), Written(parsed(own), value))
-        if overlay.unknown and (expected := self._as_read(own)) is not None:
-            self._drop_what_is_read(document, overlay.unknown, expected)
+        if (overlay.unknown or overlay.skipped) and (expected := self._as_read(own)) is not None:
+            self._drop_what_is_read(document, overlay, expected)
         return msgspec.json.encode(document)
 
-    def _drop_what_is_read(self, document: Any, unknown: list[tuple[dict[str, Any], str]], expected: bytes) -> None:
-        """A validator may take a field from an earlier name, which would then win over the new value."""
+    def _drop_what_is_read(self, document: Any, overlay: "Overlay", expected: bytes) -> None:
+        """Removes the unknown fields and skipped elements that would change the new object.
+
+        A validator may take a field from an earlier name, and a set would read the duplicate of a removed element.
+        """
         if self._as_read(msgspec.json.encode(document)) == expected:
             return
-        removed = [(parent, name, parent.pop(name)) for parent, name in unknown]
+        fields = [(parent, name, parent.pop(name)) for parent, name in overlay.unknown]
+        elements = [(array, position, array.pop(position)) for array, position in reversed(overlay.skipped)]
         without = self._as_read(msgspec.json.encode(document))
-        for parent, name, member in removed:
+        for parent, name, member in fields:
             parent[name] = member
             if self._as_read(msgspec.json.encode(document)) != without:
                 del parent[name]
+        dropped: Counter[int] = Counter()
+        for array, position, element in reversed(elements):
+            array.insert(position - dropped[id(array)], element)
+            if self._as_read(msgspec.json.encode(document)) != without:
+                del array[position - dropped[id(array)]]
+                dropped[id(array)] += 1
+
+    def _stored_positions(self, array: list[Any], loaded: list[Any]) -> dict[int, int]:
+        if id(array) not in self._positions_by_array:
+            self._positions_by_array[id(array)] = stored_positions(array, loaded, partial(self._is_skipped, array))
+        return self._positions_by_array[id(array)]
+
+    def _is_skipped(self, array: list[Any], positions: Container[int]) -> bool:
+        """Whether the record loads as the same object without some elements of one of its arrays."""
+        elements = list(array)
+        array[:] = [each for position, each in enumerate(elements) if position not in positions]
+        shortened = msgspec.json.encode(self._original)
+        array[:] = elements
+        try:
+            return is_same(self._load(shortened), self.value)
+        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
+            return False  # a validator needs these elements
 
     def _as_read(self, text: bytes) -> bytes | None:
         try:
@@ -117,11 +164,28 @@ class LoadedRecord:
 
 
 class Overlay:
-    """Merges documents. `unknown` has the fields that it has taken over, each with the object that it is in."""
+    """Merges the three documents of a write, and notes what it takes over from the stored one.
 
-    def __init__(self, restore: Callable[[Any, Any], Any] = lambda stored, written: stored) -> None:
+    In the fields that it `spares`, an unchanged value stays as it is stored. Elsewhere, only rounded numbers and times
+    are restored.
+    """
+
+    def __init__(
+        self,
+        find_stored: Callable[[list[Any], list[Any]], dict[int, int]],
+        *,
+        restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
+        spares: Callable[[FieldPath], bool] = lambda path: False,
+    ) -> None:
+        self._find_stored = find_stored
         self._restore = restore
+        self._spares = spares
         self.unknown: list[tuple[dict[str, Any], str]] = []
+        """The unknown fields, each with the merged object that it is in."""
+        self.skipped: list[tuple[list[Any], int]] = []
+        """The positions of the elements that the model does not load, each with the merged array that it is in."""
+        self.spared: set[FieldPath] = set()
+        """The fields in which it has kept a stored form."""
 
     def merged(self, stored: Any, old: Written, new: Written) -> Any:
         if stored == old.document or is_of_another_model(old.unwrapped(), new.unwrapped()):
@@ -129,25 +193,33 @@ class Overlay:
         kinds = {type(stored), type(old.document), type(new.document)}
         if kinds == {dict}:
             return self._object(stored, old, new)
-        if kinds == {list} and any(isinstance(each, dict | list) for each in stored):
+        has_parts = kinds == {list} and any(isinstance(each, dict | list) for each in stored)
+        is_unchanged = old.document == new.document
+        if not has_parts and is_unchanged and is_same(old.value, new.value) and self._spare(new):
+            return stored
+        if kinds == {list}:
             return self._array(stored, old, new)
-        return self._scalar(stored, old, new)
+        is_rounded = is_unchanged and is_read_as(stored, old.document)
+        return self._restore(stored, new.document) if is_rounded else new.document
 
-    def _scalar(self, stored: Any, old: Written, new: Written) -> Any:
-        if type(stored) is type(old.document) is type(new.document) is list:
-            return restored(stored, old.document, new.document, self._restore)
-        is_kept = old.document == new.document and is_read_as(stored, old.document)
-        return self._restore(stored, new.document) if is_kept else new.document
+    def _spare(self, part: Written) -> bool:
+        """Returns whether a part keeps its stored form, and notes its field if so."""
+        if is_spared := self._spares(part.path):
+            self.spared.add(part.path)
+        return is_spared
 
     def _object(self, stored: dict[str, Any], old: Written, new: Written) -> dict[str, Any]:
         before, fields = old.parts(), new.fields()
+        spellings = stored_keys(stored, before) if isinstance(old.unwrapped(), Mapping) else {}
         result = {}
         for name, part in new.parts().items():
-            sources = [each for each in (name, *(fields[name].names if name in fields else ())) if each in stored]
+            names = fields[name].names if name in fields else (spellings.get(name, name),)
+            sources = [each for each in names if each in stored]
             has_past = sources and name in before
-            result[name] = self.merged(stored[sources[0]], before[name], part) if has_past else part.document
+            key = spellings[name] if name in spellings and self._spare(new) else name
+            result[key] = self.merged(stored[sources[0]], before[name], part) if has_past else part.document
         # An earlier name of a field goes, or a program that reads only that would see an outdated value.
-        known = {*before, *result, *(name for each in fields.values() for name in each.names)}
+        known = {*before, *result, *spellings.values(), *(name for each in fields.values() for name in each.names)}
         for name, member in stored.items():
             if name not in known:
                 result[name] = member
@@ -156,23 +228,28 @@ class Overlay:
 
     def _array(self, stored: list[Any], old: Written, new: Written) -> list[Any]:
         before, after = old.parts(), new.parts()
-        sources, origins = stored_positions(stored, old.document), earlier_positions(old.document, new.document)
-        result = []
-        for position, part in after.items():
-            origin = origins.get(position)
-            if origin is None or origin not in sources:
-                result.append(part.document)
+        loaded_from = self._find_stored(stored, old.document)
+        origins = earlier_positions(old.document, new.document)
+        sources = {position: loaded_from[origin] for position, origin in origins.items() if origin in loaded_from}
+        order = list(after)
+        has_no_new_order = old.document == new.document or isinstance(new.unwrapped(), set | frozenset)
+        if has_no_new_order and self._spare(new):
+            order.sort(key=lambda position: sources.get(position, len(stored)))
+        skipped = skipped_after(len(stored), set(loaded_from.values()), set(sources.values()))
+        result: list[Any] = []
+        self._add_skipped(result, [stored[each] for each in skipped.get(None, ())])
+        for position in order:
+            if (source := sources.get(position)) is None:
+                result.append(after[position].document)
             else:
-                result.append(self.merged(stored[sources[origin]], before[origin], part))
+                result.append(self.merged(stored[source], before[origins[position]], after[position]))
+                self._add_skipped(result, [stored[each] for each in skipped.get(source, ())])
         return result
 
-
-class SparingOverlay(Overlay):
-    """Leaves a value as it is stored if the program has not changed it."""
-
-    def _scalar(self, stored: Any, old: Written, new: Written) -> Any:
-        is_unchanged = old.document == new.document and is_same(old.value, new.value)
-        return stored if is_unchanged else super()._scalar(stored, old, new)
+    def _add_skipped(self, array: list[Any], elements: list[Any]) -> None:
+        for each in elements:
+            self.skipped.append((array, len(array)))
+            array.append(each)
 
 
 def is_of_another_model(old: object, new: object) -> bool:
@@ -180,47 +257,34 @@ def is_of_another_model(old: object, new: object) -> bool:
     return is_model(type(old)) and is_model(type(new)) and not isinstance(new, type(old))
 
 
-def stored_positions(stored: list[Any], loaded: list[Any]) -> dict[int, int]:
-    """For the elements as the model writes them, their positions in the record. A set or a validator may reorder."""
-    unchanged = range(min(len(stored), len(loaded)))
-    positions = {each: each for each in unchanged if agreement(stored[each], loaded[each])[0]}
-    free = [each for each in range(len(stored)) if each not in positions]
-    for position, element in enumerate(loaded):
-        if position not in positions and free:
-            best = max(free, key=lambda each: (agreement(stored[each], element), each == position))
-            positions[position] = best
-            free.remove(best)
-    return positions
+def skipped_after(length: int, loaded: Container[int], remaining: Container[int]) -> dict[int | None, list[int]]:
+    """Groups the positions of a stored array that were not `loaded` by the `remaining` one before them.
 
-
-def agreement(stored: Any, loaded: Any) -> tuple[bool, int]:
-    """Whether two elements are equal in all that both have, and in how many members they are."""
-    if isinstance(stored, dict) and isinstance(loaded, dict):
-        pairs = [(stored[name], each) for name, each in loaded.items() if name in stored]
-    elif isinstance(stored, list) and isinstance(loaded, list):
-        pairs = list(zip(stored, loaded, strict=False))
-    else:
-        return is_read_as(stored, loaded), 0
-    equal = [agreement(*pair)[0] for pair in pairs]
-    return all(equal), sum(equal)
-
-
-def earlier_positions(before: list[Any], after: list[Any]) -> dict[int, int]:
-    """For the elements of a changed array, where they were: at an equal element, or else in their own place.
-
-    >>> earlier_positions(["a", "b", "c"], ["b", "new", "C"])
-    {0: 1, 2: 2}
+    >>> skipped_after(5, loaded={1, 3}, remaining={1})
+    {None: [0], 1: [2, 4]}
     """
-    positions = {each: each for each, (old, new) in enumerate(zip(before, after, strict=False)) if old == new}
-    free: dict[bytes, list[int]] = {}
-    for position, element in enumerate(before):
-        if position not in positions:
-            free.setdefault(msgspec.json.encode(element), []).append(position)
-    for position, element in enumerate(after):
-        if position not in positions and (equal := free.get(msgspec.json.encode(element))):
-            positions[position] = equal.pop(0)
-    left = {position for each in free.values() for position in each}
-    return positions | {each: each for each in range(len(after)) if each not in positions and each in left}
+    groups: dict[int | None, list[int]] = {}
+    previous = None
+    for position in range(length):
+        if position in remaining:
+            previous = position
+        elif position not in loaded:
+            groups.setdefault(previous, []).append(position)
+    return groups
+
+
+def stored_keys(stored: Mapping[str, Any], loaded: Mapping[str, Any]) -> dict[str, str]:
+    """Maps the keys of a dictionary that the model spells differently, such as UUIDs, to their stored spellings."""
+    old = [each for each in stored if each not in loaded]
+    new = [each for each in loaded if each not in stored]
+    return {new[target]: old[source] for target, source in similar_positions(old, new).items()} if new else {}
+
+
+def with_copied_objects(document: Any) -> Any:
+    """Returns a copy that shares its arrays with the document."""
+    if not isinstance(document, dict):
+        return document
+    return {name: with_copied_objects(each) for name, each in document.items()}
 
 
 def parent_in(document: Any, steps: Sequence[ModelField]) -> dict[str, Any] | None:

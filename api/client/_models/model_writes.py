@@ -48,7 +48,9 @@ class ModelWriter:
         """The JSON of an object. Raises TypeError for one of another class."""
         return self.checked(value, unchecked_json)
 
-    def encode_over(self, stored: bytes, value: Any, index_entries: Callable[[bytes], object] | None = None) -> bytes:
+    def encode_over(
+        self, stored: bytes, value: Any, index_entries: Callable[[bytes], object] = lambda text: None
+    ) -> bytes:
         """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced."""
         try:
             record = LoadedRecord(stored=stored, load=partial(load_model, self.model))

@@ -262,6 +262,7 @@ def test_only_plain_pydantic_models_go_to_the_cluster():
         ([Point(2), Point(3)], ["blue", None]),
         ([Point(0), Point(1), Point(2)], [None, "red", "blue"]),
         ([Point(1), Point(2, 5)], ["red", "blue"]),
+        ([Point(2, 5)], ["blue"]),
     ],
 )
 def test_unknown_fields_follow_the_elements_of_a_list(items, colours):
@@ -277,7 +278,35 @@ def test_unknown_fields_follow_elements_that_a_validator_sorts():
     model = holding(Annotated[list[Point], AfterValidator(lambda points: sorted(points, key=lambda each: each.x))])
     stored = b'{"it": [{"x": 2, "colour": "blue"}, {"x": 1, "colour": "red"}]}'
     result = json.loads(ModelWriter(model, "refuse").encode_over(stored, load_model(model, stored)))
-    assert [(each["x"], each["colour"]) for each in result["it"]] == [(1, "red"), (2, "blue")]
+    assert [(each["x"], each["colour"]) for each in result["it"]] == [(2, "blue"), (1, "red")]
+
+
+Lowercase = Annotated[str, AfterValidator(str.lower)]
+FirstTwo = Annotated[list[int], AfterValidator(lambda numbers: numbers[:2])]
+Words = Annotated[list[str], AfterValidator(lambda texts: " ".join(texts).split())]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "stored", "new", "expected"),
+    [
+        (set[Lowercase], ["C", "a", "B"], {"b", "c"}, ["C", "B"]),
+        (set[pydantic.OnErrorOmit[int]], [1, "x", 1, 2, "y"], {2}, ["x", 2, "y"]),
+        (list[Status], ["lost", "new", "found"], [Status.NEW, Status.OTHER], ["new", "found"]),
+        (list[pydantic.OnErrorOmit[bool]], ["maybe", "yes", "perhaps"], [], ["maybe", "perhaps"]),
+        (FirstTwo, [1, 2, 3], [2], [2]),
+        (Words, ["a b"], ["a", "b"], ["a b"]),
+        (Words, ["a b"], ["a", "b", "c"], ["a", "b", "c"]),
+    ],
+)
+def test_stored_elements_stay_unless_they_would_change_the_new_list(annotation, stored, new, expected):
+    model = holding(annotation)
+    result = ModelWriter(model, "refuse").encode_over(json.dumps({"it": stored}).encode(), model(it=new))
+    assert json.loads(result) == {"it": expected}
+
+
+def test_only_a_new_value_for_the_list_drops_skipped_elements():
+    model = holding(list[pydantic.OnErrorOmit[int]])
+    assert patched(model, {"it": ["x", 1]}, {"it": [1]}) == {"it": [1]}
 
 
 def test_the_defaults_of_a_loaded_dataclass_are_written():
