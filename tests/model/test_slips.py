@@ -204,7 +204,8 @@ REQUESTS_OF_TWO_CALLS = {
     'players.query(fields=["bonus"], order_by="points")': 2,
     'await red.aggregate({"total": {"$sum": "bonus"}})': 2,
     'await client.collection(Player, prefix="numbered/", key_type=int).count()': 2,
-    'await players.patch("ann", {"due": 1, "example.com": 1})': 2,
+    'await players.patch("ann", {"due": 1, "example.com": 1})': 3,
+    'await players.patch("ann", {"due": 1.5, "contact": {"mail": "ann@example.com"}})': 2,
     'await matching({"team": "blue"}).delete()': 2,
     'await matching({"team": {"$ne": "red"}}).delete()': 3,
     'players.query({"team": "red", "name": "bob"}, order_by="due")': 3,
@@ -232,6 +233,12 @@ HARMFUL_WRITES = [
     'await client.delete_range(start="a", end="z", filter={"taem": {"$nin": ["red"]}})',
     'await client.delete_matches("by_team", "red", filter={"pionts": {"$not": {"$gt": 0}}})',
     'await players.query({"team": "red"}, order_by="points desc").patch_first({"team": "blue"})',
+    'await players.patch("ann", {"contact.city": "Rome"})',
+    'await client.batch([Patch("player/ann", {"contact.city": "Rome"})])',
+    'await client.transact().then(Patch("player/ann", {"contact.city": "Rome"})).commit()',
+    'await players.transaction(lambda txn: txn.patch("ann", {"contact.city": "Rome"}))',
+    'await players.patch_matches({"team": "red"}, {"contact.note": None})',
+    'await red.patch_first({"contact.note": None})',
     'await client.collection(Player, prefix="player/", key_type=int).query({"team": "red"}).delete()',
     'users = declaring(__indexes__=(Index("new", "name", unique=True),)); await users.set("1", users.model("ann"))',
 ]
@@ -246,6 +253,14 @@ async def test_with_warnings_as_errors_a_harmful_write_is_stopped_every_time():
             with pytest.raises(RingholdWarning):
                 await result_of(line, names_for(client))
         assert [each async for each in client.scan()] == before
+
+
+@virtual_time
+async def test_a_dotted_name_is_checked_again_after_a_record_without_the_object():
+    async with cluster_with_players() as (_, client):
+        await client.patch("player/new", {"contact.city": "Rome"}, upsert=True)
+        with pytest.warns(RingholdWarning, match="literal name"):
+            await client.patch("player/ann", {"contact.city": "Rome"})
 
 
 @pytest.mark.long

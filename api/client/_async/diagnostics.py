@@ -70,9 +70,9 @@ class AsyncDiagnostics:
         timeout_s = min(SAMPLE_TIMEOUT_S, self.sender.core.call_timeout_s(self._timeout) / 4)
         return AsyncSampler(sender=self.sender, timeout_s=timeout_s)
 
-    def _is_new(self, check: str, subject: Hashable) -> bool:
-        """Claims a check, so that other calls of this client skip it."""
-        is_new = self.sender.check_history.claim(check, subject, repr(self.scope))
+    def _is_new(self, check: str, subject: Hashable, key: Text | None = None) -> bool:
+        """Claims a check of the call's scope or of one `key`, so that other calls of this client skip it."""
+        is_new = self.sender.check_history.claim(check, subject, repr(key or self.scope))
         if is_new:
             self._claimed.append((check, subject))
         return is_new
@@ -132,7 +132,7 @@ class AsyncDiagnostics:
                 history.note_passed(subject)
             self._warn(mistakes or ())
         if patch is not None:
-            await self._check_dotted_names(patch)
+            await self._check_dotted_names(list(call_rules.dotted_names(call_rules.merged_names(patch))))
 
     async def before_patch_first(self, patch: Patch, order_by: Sequence[str]) -> None:
         for field in order_by:
@@ -142,10 +142,11 @@ class AsyncDiagnostics:
                     self._warn([f"{ABSENT_SORT_FIELD} {path!r}: {advice}"])
         if self.is_enabled:
             await self._check_fields(self._negated_fields(patch))
-        await self._check_dotted_names(patch)
+        await self._check_dotted_names(self._new_dotted_names(call_rules.merged_names(patch)))
 
-    async def _check_dotted_names(self, patch: Patch) -> None:
-        if self.is_enabled and (dotted := self._new_dotted_names(patch)):
+    async def _check_dotted_names(self, dotted: Sequence[Path]) -> None:
+        """Runs with the default settings too, because a name that was meant as a path does lasting harm."""
+        if dotted and not self.has_model:
             self._warn((await self._sampler.records(self.scope, self._filter)).dotted_mistakes(dotted))
 
     async def before_patches(self, operations: Iterable[object]) -> float:
@@ -154,24 +155,26 @@ class AsyncDiagnostics:
         dotted: list[Path] = []
         for patch in operations:
             if isinstance(patch, Patch):
-                call_rules.check_update_operators(patch)
-                if self.is_enabled and len(keys) < SAMPLE_RECORDS and (names := self._new_dotted_names(patch)):
+                merge = call_rules.merged_names(patch)
+                call_rules.check_update_operators(merge)
+                if len(keys) < SAMPLE_RECORDS and (names := self._new_dotted_names(merge, patch.key)):
                     keys.append(patch.key)
                     dotted += names
         if not keys:
             return 0.0
         started_at = now_s()
-        self._warn((await self._sampler.records_under(keys)).dotted_mistakes(dotted))
+        self._warn((await self._sampler.records_under(keys)).dotted_mistakes(dict.fromkeys(dotted)))
         return now_s() - started_at
 
     def before_patch_of(self, record: Record, patch: Patch) -> None:
         """Needs no request, because a transaction has read the record."""
-        call_rules.check_update_operators(patch)
-        if dotted := self._new_dotted_names(patch):
+        merge = call_rules.merged_names(patch)
+        call_rules.check_update_operators(merge)
+        if dotted := list(call_rules.dotted_names(merge)):
             self._warn(sample_of([record]).dotted_mistakes(dotted))
 
-    def _new_dotted_names(self, patch: Patch) -> list[Path]:
-        return [each for each in call_rules.dotted_names(call_rules.merged_names(patch)) if self._is_new("dots", each)]
+    def _new_dotted_names(self, merge: Mapping[Any, object], key: Text | None = None) -> list[Path]:
+        return [each for each in call_rules.dotted_names(merge) if self._is_new("dots", each, key)]
 
     async def after_result(self, result: object) -> None:
         """An empty result can be due to any field of the filter, and any other result only to a negated one."""

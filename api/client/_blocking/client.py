@@ -558,7 +558,7 @@ class Client:
         Returns the new version, or the new record if `return_record` is true.
 
         `merge` is a JSON Merge Patch, given as a mapping or as JSON, in which None removes a field. Dots in its names
-        are literal, and the client warns the first time that such a name hides a nested field. The other edits take
+        are literal, and the client warns if it finds that such a name hides a nested field. The other edits take
         dotted paths, and are applied afterwards in this order:
 
         * `add` adds to numbers, including numbers stored as strings.

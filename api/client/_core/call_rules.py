@@ -83,9 +83,8 @@ def warn_of_doubled_view_prefix(doubled: bytes) -> None:
         warn_program(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
 
 
-def check_update_operators(patch: Patch) -> None:
+def check_update_operators(merge: Mapping[Any, object]) -> None:
     """Deeper in a patch such a name may be data, as in a log of MongoDB's commands."""
-    merge = merged_names(patch)
     names = [name for name in _UPDATE_OPERATORS if isinstance(merge.get(name), dict)]
     names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
     if names:
