@@ -6,6 +6,7 @@ raised before anything is sent. Only NumPy's scalars are converted: `timeout="5"
 
 import re
 import sys
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -69,6 +70,12 @@ def python_scalars(value: Any) -> Any:
         return value
     if type(value) is dict:
         return {python_scalar(name): python_scalars(each) for name, each in value.items()}
+    if type(value) in (Counter, defaultdict, OrderedDict):
+        converted = value.copy()  # keeps the class, which a model may expect, and the default factory
+        converted.clear()
+        for name, each in value.items():
+            converted[python_scalar(name)] = python_scalars(each)
+        return converted
     is_container = type(value) in (list, tuple, set, frozenset)
     if is_container:
         return type(value)(map(python_scalars, value))

@@ -1,5 +1,6 @@
 """A NumPy scalar has the same effect as the Python value that it stands for."""
 
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
 from datetime import date, timedelta
 
@@ -32,6 +33,10 @@ async def client_results(client, two, half, yes, day, hour):
     version = await view.set("a", value, {"e": two, "f": [half, yes, day]}, ttl=hour, if_absent=yes, timeout=two)
     await view.patch("a", {"y": yes}, add={"x": half}, keep_ttl=yes, if_version=type(two)(version))
     await view.patch("a", append={"l": [two]}, maximum={"x": two}, minimum={"d": day}, upsert=yes)
+    groups = defaultdict(list, {two: [half]})
+    await view.patch("a", {"counts": Counter([two, two]), "groups": groups}, append={"l": [OrderedDict({two: yes})]})
+    await view.set("counts", Counter([two, two]))
+    yield (await view.get("counts")).value
     record = await view.get("a")
     yield record.value, record.indexes, round(record.ttl_s, -2)
     yield await keys(view.find("e", Between(half, two, include_end=yes), limit=two, descending=yes))
