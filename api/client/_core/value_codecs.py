@@ -4,6 +4,7 @@ There is none for pickle: reading a pickle runs code, so every writer of a key c
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,8 +22,12 @@ from ..results import Key, Record
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
 
-FAST_JSON_BYTES_MAX = 64 * KIB
-"""Larger values are left to `json`, because msgspec misreads some numbers of 100,000 digits."""
+SAMPLE_STEP = 127
+LONG_NUMBER = re.compile(rb"[0-9.]{64}")
+"""Finds every number of over 8 KiB in a sample of every 127th byte, which is much faster than searching the value.
+
+msgspec cuts an exponent off after five digits, which changes the result for some numbers of over 9,600 digits.
+"""
 
 INDEXES_SLOT = vars(Record)["indexes"]
 """Gives access to a record's index entries without decoding them. See stored_pages.py."""
@@ -63,7 +68,7 @@ def validated_model(kind: Any, value: object) -> Any:
 
 def decode_json(value: bytes) -> Any:
     """A faster `json.loads`, with the same results and errors."""
-    if len(value) <= FAST_JSON_BYTES_MAX:
+    if len(value) <= 8 * KIB or not LONG_NUMBER.search(value[::SAMPLE_STEP]):
         try:
             return msgspec.json.decode(value)
         except (ValueError, RecursionError):
