@@ -33,6 +33,7 @@ from .typed_columns import TypedColumns
 KEY_SEPARATOR = b"/"
 WHOLE_FLOAT_MAX = 2**53
 TOTALS = frozenset({b"total", b"totals", b"grand total", b"sum"})
+MONGODB_IDS = frozenset({"$oid", "$numberInt", "$numberLong"})
 
 NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:[.,][0-9]++)?")
 """A text with leading zeros is a code, not a number."""
@@ -40,7 +41,6 @@ NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:[.,][0-9]++)?")
 NUMBER_WITH_COMMA = re.compile(
     r"[-+]?(?:[0-9]++|[1-9][0-9]{0,2}(?:[.\s'][0-9]{3})++)(?:,[0-9]++)?(?:[eE][-+]?[0-9]++)?"
 )
-THOUSANDS_OR_FRACTION = re.compile(r"[-+]?[1-9][0-9]{0,2}\.[0-9]{3}")
 MIDNIGHT = re.compile(r"[T ]00:00(?::00(?:\.0+)?)?$")
 
 EXACT_DECODER = json.JSONDecoder(parse_float=Decimal)
@@ -58,8 +58,6 @@ class IndexState:
     has_values: bool = False
     has_numbers: bool = False
     has_words: bool = False
-    has_fractions: bool = False
-    ambiguous_number: str = ""
 
 
 class TableRecords:
@@ -120,6 +118,7 @@ class TableRecords:
             self._warn_of_nested_rows(row)
         if self._is_sheet and label.lower().strip(b": ") in TOTALS:
             self._warnings.add("total", f"line {row.line} looks like a row of totals, and is imported like the others")
+        self.columns.warn_of_points()
         for index in self._indexes:
             argument, path, _ = index.field
             if not index.has_values:
@@ -128,11 +127,6 @@ class TableRecords:
                 text = (
                     f"the numbers in {path!r} are indexed as text, in which 100 is before 25; for ranges use "
                     f"--index {path}:number, otherwise {path}:text"
-                )
-            elif index.ambiguous_number and not index.has_fractions and not self.columns.decimal_mark(path):
-                text = (
-                    f"in {path!r}, {index.ambiguous_number} is indexed as a fraction; if its point separates "
-                    "thousands, add --decimal-comma"
                 )
             else:
                 continue
@@ -150,7 +144,7 @@ class TableRecords:
         return KEY_SEPARATOR.join([part.replace(b"%", b"%25").replace(KEY_SEPARATOR, b"%2F") for part in parts])
 
     def _key_part(self, row: Row, path: str) -> bytes:
-        content = row.fields[path] if path in row.fields else field_at(row.fields, path)
+        content = unwrapped_id(row.fields[path] if path in row.fields else field_at(row.fields, path))
         if isinstance(content, str):
             content = self._trimmed(row, path, content)
         elif isinstance(content, float) and content.is_integer() and abs(content) <= WHOLE_FLOAT_MAX:
@@ -184,7 +178,7 @@ class TableRecords:
         if kind is TypeName.NUMBER and float in map(type, items):  # a float may have lost digits
             items = items_of(field_at(exact_fields(row), path))
         values: dict[bytes, None] = {}
-        for item in items:
+        for item in map(unwrapped_id, items):
             if isinstance(item, dict | list):
                 problem = f"it contains values that are neither text nor numbers{object_advice(row, path, item)}"
                 raise RowError(f"can't index {path!r}: {problem}")
@@ -242,9 +236,8 @@ class TableRecords:
                 return without_separators(text, self.columns.decimal_mark(index.field.path))
             except UnfitCell as error:
                 raise RowError(f"can't index {index.field.path!r}: {quoted_names([text])} {error}") from error
-        if self._is_sheet and not index.has_fractions and "." in text:
-            index.has_fractions = not THOUSANDS_OR_FRACTION.fullmatch(text)
-            index.ambiguous_number = index.ambiguous_number or text
+        if self._is_sheet:
+            self.columns.note_number(index.field.path, text)
         return text
 
 
@@ -272,6 +265,19 @@ def field_at(content: object, path: str) -> Any:
         if (value := field_at(content.get(path[:end]), path[end + 1 :])) is not None:
             return value
     return None
+
+
+def unwrapped_id(content: Any) -> Any:
+    """The string in an ObjectId or an integer of MongoDB's Extended JSON. Other values are returned as they are.
+
+    >>> unwrapped_id({"$oid": "65a1"}), unwrapped_id({"$numberLong": "7"}), unwrapped_id(7)
+    ('65a1', '7', 7)
+    """
+    if isinstance(content, dict) and len(content) == 1:
+        ((name, text),) = content.items()
+        if name in MONGODB_IDS and isinstance(text, str):
+            return text
+    return content
 
 
 def items_of(content: Any) -> list[Any]:

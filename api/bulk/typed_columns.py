@@ -28,10 +28,18 @@ from .rows import BadRow, ImportWarnings, Row, RowError, quoted_names
 SAMPLE_ROWS_MAX = 1000
 SAMPLE_BYTES_MAX = 8 * 2**20
 INFERRED_DIGITS_MAX = 15
-"""A reader that uses doubles keeps this many digits. A longer number is likely an id."""
+"""Before the decimal mark. A reader that uses doubles keeps this many digits, so a longer number is likely an id."""
 
-PLAIN_NUMBERS = {mark: re.compile(rf"-?(?:0|[1-9][0-9]*+)(?:[{mark}][0-9]++)?") for mark in ".,"}
-MAYBE_THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
+PLAIN_NUMBERS = {
+    mark: re.compile(
+        rf"-?(?:(?:0|[1-9][0-9]{{,{INFERRED_DIGITS_MAX - 1}}})(?:[{mark}][0-9]{{1,40}})?"
+        rf"|[1-9](?:[{mark}][0-9]{{1,40}})?[eE]-[0-9]{{1,3}})"
+    )
+    for mark in ".,"
+}
+"""Programs print small floats as 1.5e-05. Any other exponent may be a code, such as 1E5."""
+
+MAYBE_THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.[0-9]{3}")
 LIKE_A_NUMBER = re.compile(r"\W{0,3}\d[\d.,'\u2019\s]*+(?:[eE][-+]?\d++)?\W{0,3}")
 """What a person would call a number, also with a currency, a percent sign or brackets."""
 
@@ -49,6 +57,8 @@ class TypedColumns:
         self._types = {each.column: each for each in map(ColumnType.parse, layout.types)}
         self._inferred: set[str] = set()
         self._with_thousands_commas: set[str] = set()
+        self._with_fractions: set[str] = set()
+        self._maybe_thousands: dict[str, str] = {}
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
@@ -79,6 +89,23 @@ class TypedColumns:
             return ","
         return "." if self._layout.decimal_point or name in self._with_thousands_commas else None
 
+    def note_number(self, name: str, text: str) -> None:
+        """Notes what a cell that is read as a number says about the points in its column."""
+        if "." not in text or name in self._with_fractions:
+            return
+        if MAYBE_THOUSANDS.fullmatch(text):
+            self._maybe_thousands.setdefault(name, text)
+        else:
+            self._with_fractions.add(name)
+
+    def warn_of_points(self) -> None:
+        """Warns of each column in which all points may separate thousands. Call it after the last row."""
+        for name, text in self._maybe_thousands.items():
+            if name not in self._with_fractions and self.decimal_mark(name) is None:
+                verb = "stored" if name in self._types and self._types[name].kind == TypeName.NUMBER else "indexed"
+                advice = "if its point separates thousands, add --decimal-comma, otherwise --decimal-point"
+                self._warnings.add(f"points {name}", f"in {name!r}, {text} is {verb} as a fraction; {advice}")
+
     def _is_null(self, cell: str) -> bool:
         return cell in self._layout.nulls or cell.strip() in self._layout.nulls
 
@@ -88,7 +115,9 @@ class TypedColumns:
             if name in self._inferred and self._kind_of(text) != kind:
                 raise UnfitCell(f"is not a plain {kind} as in the first rows; add --type {name}:text or --null")
             if kind == TypeName.NUMBER:
-                return msgspec.Raw(number_text(text, self.decimal_mark(name)))
+                number = number_text(text, self.decimal_mark(name))
+                self.note_number(name, text)
+                return msgspec.Raw(number)
             if kind == TypeName.BOOL:
                 return bool_of(text)
             return date_text(text, pattern) if kind == TypeName.DATE else datetime_text(text, pattern, self._zone)
@@ -197,4 +226,4 @@ class TypedColumns:
         if text.lower() in ("true", "false"):
             return TypeName.BOOL
         is_number = PLAIN_NUMBERS["," if self._layout.decimal_comma else "."].fullmatch(text)
-        return TypeName.NUMBER if is_number and sum(map(str.isdigit, text)) <= INFERRED_DIGITS_MAX else TEXT
+        return TypeName.NUMBER if is_number else TEXT

@@ -73,6 +73,31 @@ def test_inference_keeps_codes_and_long_ids_as_text():
     assert record.value == b'{"id":1,"a":"007","b":"1234567890123456","c":"1.000","d":0.99,"e":false}'
 
 
+@pytest.mark.parametrize("options", [{}, {"decimal_comma": True}])
+@pytest.mark.parametrize("cell", [repr(-100 / 3), repr(1 / 3_000), repr(1 / 3e7), "1e-05", "0." + "1" * 40])
+def test_inference_takes_floats_with_all_their_digits(cell, options):
+    written = cell.replace(".", ",") if options else cell
+    [record], _ = read(f"id;x\na;{written}\n", infer_types=True, **options)
+    assert record.value.decode() == f'{{"id":"a","x":{cell}}}'
+
+
+@pytest.mark.parametrize(
+    ("later", "options", "stored", "warns"),
+    [
+        ("812", {}, "66.740", True),
+        ("812", {"indexes": ["x:number"]}, "66.740", True),
+        ("0.5", {}, "66.740", False),
+        ("1,234.5", {}, "66.740", False),
+        ("812", {"decimal_point": True}, "66.740", False),
+        ("812", {"decimal_comma": True}, "66740", False),
+    ],
+)
+def test_a_point_that_may_separate_thousands_gets_one_warning(later, options, stored, warns):
+    [record, _], warnings = read(f"id;x\na;66.740\nb;{later}\n", types=["x:number"], **options)
+    assert record.value.decode() == f'{{"id":"a","x":{stored}}}'
+    assert [each.partition(";")[0] for each in warnings] == ["in 'x', 66.740 is stored as a fraction"] * warns
+
+
 @pytest.mark.parametrize(
     ("cells", "said", "option"),
     [
@@ -84,6 +109,7 @@ def test_inference_keeps_codes_and_long_ids_as_text():
         (["1,5", "2,5"], "text, because '1,5' in line 2 is not a number such as -1234.5", "--decimal-comma"),
         (["$5"], "text, because '$5' in line 2 is not a number such as -1234.5", ""),
         (["5", "1.000"], "text, because '1.000' in line 3 may have thousands", "--type x:number"),
+        (["1234567890123456.0"], "text, because '1234567890123456.0' in line 2 may be a code", "--type x:number"),
         (["5", "1e5"], "text, because '1e5' in line 3 may be a code", "--type x:number"),
     ],
 )

@@ -26,6 +26,14 @@ def test_key() -> None:
         assert record({"id": key}).key == stored
 
 
+def test_mongodb_ids() -> None:
+    """One export can have generated ids and the application's own, also in a field that refers to them."""
+    for given, stored in [({"$oid": "65a1"}, b"65a1"), ({"$numberLong": "7"}, b"7"), (7, b"7"), ("a", b"a")]:
+        found = record({"id": given, "owners": [given]}, "owners:text")
+        assert (found.key, found.indexes, json.loads(found.value)["id"]) == (stored, {"owners": [stored]}, given)
+    assert isinstance(record({"id": {"$oid": "65a1", "more": 1}}), BadRow)
+
+
 def test_bad_key() -> None:
     """A row without a valid key is a bad line."""
     for key in [None, "", True, [1], {}, "\ud800"]:
@@ -45,7 +53,7 @@ def test_several_key_fields_and_a_prefix() -> None:
 @pytest.mark.parametrize(
     ("fields", "advice"),
     [
-        ({"id": {"$oid": "65a1"}}, "name a field in it, such as 'id.$oid'"),
+        ({"id": {"number": "65a1"}}, "name a field in it, such as 'id.number'"),
         ({"id": {"0": 1, "1": 2}, "name": {"0": "a", "1": "b"}}, 'use to_json(orient="records")'),
         ({"columns": ["id"], "index": [0], "data": [[1]]}, 'use to_json(orient="records")'),
         ({"count": 1, "items": [{"id": 1}]}, "import the output of `jq .items`"),
