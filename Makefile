@@ -535,7 +535,7 @@ dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ ou
 		tests/external/artefacts/test_artefacts.py
 
 .PHONY: languages-test
-languages-test: installed ## Generate the clients of examples/go and examples/node, and run them on three nodes (needs Go and npm).
+languages-test: installed languages-tools ## Run the Go, Node.js and Java examples, and their channels while nodes fail, also behind nginx.
 	$(PYTEST) --timeout=900 tests/external/languages/test_languages.py
 
 .PHONY: monitoring-test
@@ -549,6 +549,10 @@ install_missing = @missing=$$(for pair in $(1); do \
 	if [ -n "$$missing" ]; then \
 		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
 		$$run apt-get update -qq && $$run env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; fi
+
+.PHONY: languages-tools
+languages-tools: ## Install what make languages-test needs (Debian): Go, npm, a JDK, Maven, nginx, protoc.
+	$(call install_missing,go:golang-go npm:npm javac:default-jdk-headless mvn:maven nginx:nginx-light protoc:protobuf-compiler)
 
 .PHONY: console-tools
 console-tools: ## Install what make console-test needs (Debian): chromium, npm.

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 
 READ_BYTES = 64 * 1024
@@ -13,15 +13,18 @@ class Relay:
     """Forwards all connections in both directions. While `is_silent`, connections stay open but bytes are dropped.
 
     A connection that has carried the bytes `spared` is never silent. One that carries `refused` is closed.
+    `is_silent_from` silences single connections, by their source port.
     """
 
     def __init__(self, target_port: int, round_trip_s: float) -> None:
         self.port = 0
         self.connections = 0
         self.is_silent = False
+        self.is_silent_from: Callable[[int], bool] | None = None
         self.spared: bytes | None = None
         self.refused: bytes | None = None
         self._spared_writers: set[asyncio.StreamWriter] = set()
+        self._source_ports: dict[asyncio.StreamWriter, int] = {}
         self._target_port = target_port
         self._round_trip_s = round_trip_s
         self._writers: list[asyncio.StreamWriter] = []
@@ -45,6 +48,7 @@ class Relay:
             writer.close()
             return
         self._writers.append(here)
+        self._source_ports[here] = self._source_ports[writer] = writer.get_extra_info("peername")[1]
         self._spawn(self._pass_on(reader, here, writer))
         self._spawn(self._pass_on(there, writer, here))
 
@@ -75,6 +79,8 @@ class Relay:
             writer.close()
 
     def _passes_to(self, writer: asyncio.StreamWriter) -> bool:
+        if self.is_silent_from is not None and self.is_silent_from(self._source_ports[writer]):
+            return False
         return not self.is_silent or writer in self._spared_writers
 
     async def end(self) -> None:

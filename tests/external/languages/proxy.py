@@ -19,7 +19,10 @@ class LosingProxy(grpc.GenericRpcHandler):
         self._node = node
         self._later_token = later_token
 
-    def service(self, call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler:
+    def service(self, call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
+        if call.method == "/grpc.health.v1.Health/Watch":
+            return None  # a stream; clients take a server without it for healthy
+
         def forward(request: bytes, context: grpc.ServicerContext) -> bytes:
             authorization = dict(call.invocation_metadata).get("authorization")
             if self.lost and self._later_token:

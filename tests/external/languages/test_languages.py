@@ -1,33 +1,29 @@
-"""The programs in examples/go and examples/node, built as their guide says. `make languages-test` runs this.
+"""The programs in examples/go, node and java, built as their guide says. `make languages-test` runs this.
 
 They are not part of `make test`, because compiling gRPC and its generators for Go takes too long.
 """
 
 import json
-import os
 import re
-import shutil
 import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
 import pytest
+from external.languages.building import BASIC_ENDINGS, BLOCKS, ENVIRONMENT, ROOT, build
 from external.languages.proxy import losing_proxy, proxy_to
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, running_nodes
 from support.ports import free_ports
+from support.stock_clients import GUIDE, GUIDE_CONFIG
 
 from ringhold import Client, RequestOutcome, Set, Tls
+from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2_grpc import KVStub
 
-ROOT = Path(__file__).resolve().parents[3]
-GUIDE = (ROOT / "docs" / "guide" / "other-languages.md").read_text()
-BLOCKS = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 INDEX_SETUP, USER_SETUP = [block for block in BLOCKS if block.startswith("ringhold ")]
-ENVIRONMENT = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
-"""With `buf` and `ringhold`."""
 USERS_OF_ROME = 250
 """They fill three pages."""
 
@@ -88,37 +84,42 @@ def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             process.terminate()
 
 
-def build(language: str, ending: str, copy: Path) -> tuple[Path, list[str]]:
-    """Runs the guide's block with this ending in a copy, up to its last line. Returns the directory and that line."""
-    example = f"examples/{language}"
-    for folder in (example, "api/proto"):
-        shutil.copytree(ROOT / folder, copy / folder, ignore=shutil.ignore_patterns("gen", "node_modules"))
-    (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n") and block.endswith(f"{ending}\n")]
-    *building, running = block.splitlines()
-    subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=ENVIRONMENT, check=True)
-    return copy / example, running.split()
-
-
 @pytest.fixture(scope="module", params=["go", "node"])
 def program(request: pytest.FixtureRequest, shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Program:
     folder, command = build(request.param, "Paris", tmp_path_factory.mktemp(request.param))
     return Program(request.param, folder, command[:-1], shop.variables)
 
 
-def test_the_retry_policy_of_grpc_counts_a_lost_response_once(dev: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("language", BASIC_ENDINGS)
+def test_the_retry_policy_of_grpc_counts_a_lost_response_once(language: str, dev: str, tmp_path: Path) -> None:
     """The first example prints what the guide says, and also gets past a dead endpoint."""
-    folder, command = build("go", "./basic", tmp_path)
+    folder, command = build(language, BASIC_ENDINGS[language], tmp_path)
 
     def run(endpoints: str) -> str:
         return subprocess.check_output(
             command, cwd=folder, env=ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints}, text=True
         )
 
-    assert (folder / "basic" / "main.go").read_text().split("`")[1] in GUIDE  # the service config
-    assert f"```text\n{run(dev)}```" in GUIDE
+    with Client(dev, timeout=60) as client:
+        client.delete("visits/pets")
+    assert f"```text\n{run(dev.replace('127.0.0.1', 'localhost'))}```" in GUIDE
     with proxy_to(grpc.insecure_channel(dev)) as proxy:
         assert run(f"127.0.0.1:{free_ports(1)[0]},{proxy.address}").endswith("visit 2\n")
     assert len(proxy.lost) == 1
+
+
+def test_a_retry_without_a_request_id_is_applied_twice(dev: str) -> None:
+    """The guide warns of this."""
+    options = [("grpc.service_config", GUIDE_CONFIG)]
+    with proxy_to(grpc.insecure_channel(dev)) as proxy, grpc.insecure_channel(proxy.address, options) as channel:
+        assert KVStub(channel).Increment(IncrementRequest(key=b"twice", delta=1), timeout=60).number == 2
+
+
+def test_the_protoc_command_works(tmp_path: Path) -> None:
+    """Debian 12 has protoc 3.21. It generates Java without a plugin."""
+    (command,) = re.findall(r"^protoc .*", (ROOT / "docs" / "reference" / "grpc.md").read_text(), re.MULTILINE)
+    subprocess.run(command.replace("--go_out=DIR", f"--java_out={tmp_path}").split(), cwd=ROOT, check=True)
+    assert (tmp_path / "ringhold" / "v1" / "SetRequest.java").exists()
 
 
 def test_a_development_cluster_needs_no_tls_or_token(program: Program, dev: str) -> None:

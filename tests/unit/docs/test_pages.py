@@ -110,10 +110,12 @@ def test_python_parses() -> None:
         assert ast.parse(block, filename=page).body, page
 
 
-@pytest.mark.parametrize(("language", "program"), [("go", "go/basic/main.go"), ("js", "node/main.js")])
-def test_other_languages_are_quoted(language: str, program: str) -> None:
+@pytest.mark.parametrize(
+    ("language", "programs"), [("go", "go/*/*.go"), ("js", "node/*.js"), ("java", "java/src/**/*.java")]
+)
+def test_other_languages_are_quoted(language: str, programs: str) -> None:
     """Their blocks are parts of the programs that `make languages-test` runs."""
     quoted = [" ".join(block.split()) for page in PAGES for block in blocks(page, language)]
-    source = " ".join((ROOT / "examples" / program).read_text().split())
+    source = " ".join(word for path in (ROOT / "examples").glob(programs) for word in path.read_text().split())
     assert quoted
     assert [block for block in quoted if block not in source] == []
