@@ -232,7 +232,7 @@ test-properties: installed ## The properties with more examples, which are new i
 
 # What CI runs, then the stages that need other programs or versions, then larger doses of faults and random input.
 ALL_STAGES := test-tools test test-long test-exhaustive \
-	chart-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
+	chart-test grpc-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
 	kubernetes-test image-test test-other-python test-lowest test-newest \
 	test-properties sim sim-links sim-crashes sim-transactions \
 	upgrade-crashes power durability chaos runbooks-test openapi-check fuzz drill
@@ -537,6 +537,10 @@ dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ ou
 .PHONY: languages-test
 languages-test: installed languages-tools ## Run the Go, Node.js and Java examples, and their channels while nodes fail, also behind nginx.
 	$(PYTEST) --timeout=900 tests/external/languages/test_languages.py
+
+.PHONY: grpc-test
+grpc-test: installed ## The gRPC server under h2spec, gRPC's interop cases, and floods against its memory budget (needs Go).
+	$(PYTEST) --timeout=900 tests/external/grpc/test_protocol.py tests/external/grpc/test_floods.py
 
 .PHONY: monitoring-test
 monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about seven minutes.

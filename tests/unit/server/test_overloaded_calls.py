@@ -128,3 +128,13 @@ async def test_rest_waits_and_is_refused_like_grpc(monkeypatch: pytest.MonkeyPat
         await until(lambda: node.is_idle and not node.calls.admission.bytes.used)
         assert (await node.ask("GET /v1/kv/gone")).status == 404
         assert node.calls.counters.finished[f"{KV}/Set", "TIMED_OUT"] == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("front", ["nghttp2", "aio"])
+async def test_a_burst_on_one_channel_waits(front: Front) -> None:
+    """The client queues the calls beyond the limit of a connection, and none of them is refused."""
+    served: list[bytes] = []
+    async with node_behind(front, Limits(), served) as (_, channel):
+        await asyncio.gather(*(start_call(channel, f"{KV}/Set", b"%d" % number) for number in range(5_000)))
+        assert len(served) == 5_000
