@@ -108,7 +108,8 @@ def number_text(text: str, decimal_mark: str | None) -> str:
     elif GROUPED_NUMBER.fullmatch(text):
         text = without_separators(text, decimal_mark)
     elif not JSON_NUMBER.fullmatch(text):
-        advice = "; if its comma is a decimal one, add --decimal-comma" if COMMA_NUMBER.fullmatch(text) else ""
+        condition = "its comma is a decimal one" if "," in text else "its points separate thousands"
+        advice = f"; if {condition}, add --decimal-comma" if COMMA_NUMBER.fullmatch(text) else ""
         raise UnfitCell(f"is not a number such as -1234.5{advice}")
     try:
         encode_index_value(parse_index_value(TypeName.NUMBER, text), "it")

@@ -107,6 +107,11 @@ def test_a_point_that_may_separate_thousands_gets_one_warning(later, options, st
         (["1", "NA", "NA"], "text, because 'NA' in line 3 is no number", "--null"),
         (["-", "true"], "text, because '-' in line 2 is no bool", "--null"),
         (["1,5", "2,5"], "text, because '1,5' in line 2 is not a number such as -1234.5", "--decimal-comma"),
+        (
+            ["1.200.300"],
+            "text, because '1.200.300' in line 2 is not a number such as -1234.5",
+            "thousands, add --decimal-comma",
+        ),
         (["$5"], "text, because '$5' in line 2 is not a number such as -1234.5", ""),
         (["5", "1.000"], "text, because '1.000' in line 3 may have thousands", "--type x:number"),
         (["1234567890123456.0"], "text, because '1234567890123456.0' in line 2 may be a code", "--type x:number"),
