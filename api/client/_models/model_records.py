@@ -79,11 +79,11 @@ class LoadedRecord:
 
     def rewritten(self, value: Any) -> bytes:
         """The JSON of `value` as the model writes it, with the unknown fields and the digits of the record."""
-        return self._text(value, Overlay(self._stored_positions))
+        return self._text(value, Overlay(find_stored=self._stored_positions))
 
     def migrated(self) -> bytes:
         """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
-        return self._text(self.value, Overlay(self._stored_positions, restore=in_type_of))
+        return self._text(self.value, Overlay(find_stored=self._stored_positions, restore=in_type_of))
 
     def updated(self, value: Any, index_entries: Callable[[bytes], object] = lambda text: None) -> bytes:
         """Like `rewritten`, but a value that has not changed stays as it is stored.
@@ -91,7 +91,8 @@ class LoadedRecord:
         The model may read it with a loss, as a float does with digits, or an enum with a member of a newer version.
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         """
-        spared = self._text(value, overlay := Overlay(self._stored_positions, spares=lambda path: True))
+        overlay = Overlay(find_stored=self._stored_positions, spares=lambda path: True)
+        spared = self._text(value, overlay)
         if not overlay.spared or spared == (result := self.rewritten(value)):
             return spared
         entries, meant = index_entries(result), self._as_read(result)
@@ -106,8 +107,8 @@ class LoadedRecord:
             return spared
         harmless: set[FieldPath] = set()
         for path in sorted(overlay.spared):
-            text = self._text(value, Overlay(self._stored_positions, spares={*harmless, path}.__contains__))
-            if is_faithful(text):
+            trial = Overlay(find_stored=self._stored_positions, spares={*harmless, path}.__contains__)
+            if is_faithful(text := self._text(value, trial)):
                 harmless.add(path)
                 result = text
         return result
@@ -172,8 +173,8 @@ class Overlay:
 
     def __init__(
         self,
-        find_stored: Callable[[list[Any], list[Any]], dict[int, int]],
         *,
+        find_stored: Callable[[list[Any], list[Any]], dict[int, int]],
         restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
         spares: Callable[[FieldPath], bool] = lambda path: False,
     ) -> None:
