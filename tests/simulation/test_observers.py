@@ -61,6 +61,29 @@ async def test_an_observer_notices_every_change_in_its_ranges_and_no_other(monke
 
 @pytest.mark.long
 @virtual_time
+async def test_a_touch_is_a_change_only_once_it_has_expired_the_record(monkeypatch):
+    monkeypatch.setattr(expiry, "KEYS_PER_ROUND_MAX", 0)  # an expired record stays stored
+    async with cluster(1) as made:
+        node = await node_with_records(made)
+
+        async def touch(ttl_ms, key=b"t/x"):
+            await node.gateway.mutate(kv_pb2.TouchRequest(key=key, ttl_ms=ttl_ms), soon(node))
+
+        for key in (b"t/x", b"compared", b"u/x"):
+            await write(node, key, 1)
+            assert await answer_after(node, touch(60_000, key), touch(30_000, key), touch(0, key)) == "UNCHANGED"
+        assert await answer_after(node, touch(500, b"u/x"), pass_time(2)) == "UNCHANGED"
+        for renewed_ms in (60_000, 0):
+            await touch(500)
+            assert await answer_after(node, touch(400), touch(renewed_ms), pass_time(2)) == "UNCHANGED"
+        assert await answer_after(node, write(node, b"t/x", 1, ttl_ms=60_000), touch(60_000)) == "CHANGED"
+        for first_ms in (60_000, 0):
+            await write(node, b"t/x", 1, ttl_ms=first_ms)
+            assert await answer_after(node, touch(500), pass_time(2)) == "CHANGED"
+
+
+@pytest.mark.long
+@virtual_time
 async def test_a_leader_that_installs_a_snapshot_loses_its_observers(monkeypatch):
     monkeypatch.setattr(observers, "OBSERVER_S_MAX", 600)
     async with cluster(3) as made:

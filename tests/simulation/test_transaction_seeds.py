@@ -6,6 +6,7 @@ import pytest
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import TRANSACTION_SCRIPTS
 from simulation.workloads.backup_workload import Backup
+from simulation.workloads.squad_scripts import squad_is_queried_before_a_touch_finishes
 from simulation.workloads.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
 from simulation.workloads.transaction_scenario import run_restores
 from simulation.workloads.transaction_scripts import run_transaction_script
@@ -26,7 +27,9 @@ def test_a_restore_of_half_a_transfer_is_noticed():
     assert "is restored with the balances [99, 100" in run_restores([Backup([50], records)], 0).violations[0]
 
 
-@pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
+@pytest.mark.parametrize(
+    "script", [*SCRIPTS, squad_is_queried_before_a_touch_finishes], ids=lambda script: script.__name__
+)
 def test_a_script_keeps_all_guarantees(script):
     """Without a planted bug there is no violation."""
     result = run_transaction_script(script)

@@ -38,7 +38,8 @@ from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...runtime.slices import ITEM_WORK, Slice, with_pauses
 from ...statemachine.encoding import EXPIRING_ROW, split_expiry
-from ...statemachine.expiry import expiry_time_ms
+from ...statemachine.expiry import NEVER, expiry_time_ms
+from ...statemachine.operations import CONTENT_KEEPING_KINDS
 from ...statemachine.parts import Part
 from ...statemachine.query_spec import Output, PageLimits, QuerySpec, RecordTest, Source
 from ...statemachine.range_checks import (
@@ -60,7 +61,7 @@ from ...storage.engine import Engine, WriteBatch
 from ...storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, bounds_after, escape, group_of, prefix, row_key
 from ..transactions.plans import group_of_key
 from .local_query import LocalQueries
-from .recent_changes import KEY_OVERHEAD_BYTES, RecentChanges
+from .recent_changes import KEY_OVERHEAD_BYTES, RecentChanges, RecordedWrite
 
 OBSERVER_S_MAX = 3.0
 SLOW_OBSERVER_S_MAX = 30.0
@@ -123,8 +124,8 @@ class Observer:
     queries: list[ObservedQuery] = field(default_factory=list)
     keys: set[bytes] = field(default_factory=set)
     """The compared keys, and the examined records, which can change without a change to their index entries."""
-    expiries: list[tuple[int, bytes, int]] = field(default_factory=list)
-    """The group, key and expiry of each such record with a TTL."""
+    expiries: dict[bytes, int] = field(default_factory=dict)
+    """The expiry of each such record with a TTL, by its stored key."""
     examined: int = 0
     examined_bytes: int = 0
     size: int = 0
@@ -141,11 +142,17 @@ class Observer:
                 return True
         return False
 
-    def has_expired_record(self) -> bool:
-        """A record expires without a write, unless it is locked."""
-        for group, key, expiry_ms in self.expiries:
-            machine = self.machines[group]
-            is_due = expiry_ms <= expiry_time_ms(machine.state, machine.state.log_time_ms)
+    def has_expired_record(self, writes: Iterable[RecordedWrite]) -> bool:
+        """A record expires without a write, unless it is locked. It never returns, so only its last expiry counts."""
+        expiries = dict(self.expiries)
+        for write in writes:
+            expiries.update(write.expiries)
+        for stored_key, expiry_ms in expiries.items():
+            key = stored_key[PREFIX_BYTES:]
+            if key not in self.keys:
+                continue
+            machine = self.machines[group_of(stored_key)]
+            is_due = NEVER < expiry_ms <= expiry_time_ms(machine.state, machine.state.log_time_ms)
             if is_due and key not in machine.parts.locks.holders:
                 return True
         return False
@@ -170,7 +177,7 @@ class Observers:
         self._topology = topology
         self._rng = rng
         self._timeout_factor = timeout_factor
-        self._changes = RecentChanges(groups.before_write)
+        self._changes = RecentChanges(groups.before_write, engine)
         self._observers: dict[bytes, Observer] = {}
         """By id, the oldest first."""
         self._bytes = 0
@@ -279,9 +286,9 @@ class Observers:
     def _add_key(self, observer: Observer, key: bytes, row: bytes) -> None:
         observer.keys.add(key)
         if row.startswith(EXPIRING_ROW):  # a read returns only the remaining time, and rounds it up
-            group = group_of_key(key, self._topology().partitions)
-            if stored := self._engine.get(row_key(group, key)):
-                observer.expiries.append((group, key, split_expiry(verify_checksum(stored))[1]))
+            stored_key = row_key(group_of_key(key, self._topology().partitions), key)
+            if stored := self._engine.get(stored_key):
+                observer.expiries[stored_key] = split_expiry(verify_checksum(stored))[1]
 
     def _keep(self, observer_id: bytes, request: ObserveRequest) -> None:
         if (observer := self._observers.get(observer_id)) is None:
@@ -333,7 +340,8 @@ class Observers:
             return CONFIRMATION_LOST
         if any(it.state.catalog_stamp != observer.catalog_stamps[group] for group, it in observer.machines.items()):
             return CONFIRMATION_LOST
-        if observer.has_expired_record() or (yield from observer.is_affected_by(chain.from_iterable(writes))):
+        changed_keys = chain.from_iterable(each.keys for each in writes)
+        if observer.has_expired_record(writes) or (yield from observer.is_affected_by(changed_keys)):
             return CONFIRMATION_CHANGED
         return CONFIRMATION_UNCHANGED
 
@@ -350,6 +358,8 @@ class Observers:
         """Yields the stored keys that a part may write in either branch."""
         command = machine.parts.command_of(part, StagedBatch(self._engine, WriteBatch()))
         for key, writes in writes_by_key(command.operations).items():
+            if all(kind in CONTENT_KEEPING_KINDS for kind, _, _ in writes):  # a new TTL starts only at the finish
+                continue
             yield row_key(group, key)
             entries = prepared_entries(writes) if part.catalog_stamp == machine.state.catalog_stamp else None
             if entries is None:

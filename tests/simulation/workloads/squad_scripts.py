@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from ringhold import Touch
 from ringhold.api._internal.wire.read_tokens import decode_read_token
 from ringhold.node.gateway.leader import observers
 
@@ -14,6 +15,7 @@ from ..world.patches import patched
 from .squad_workload import SHARDS, Club, Clubs, Coach, Secretary
 from .transaction_scenario import MUST_SUCCEED
 from .transaction_scripts import MOMENT_S, StoppedCluster, apart
+from .transaction_workload import request_of
 
 
 @asynccontextmanager
@@ -74,6 +76,16 @@ async def squad_is_queried_before_the_finish(cluster: StoppedCluster) -> None:
         async with cluster.stopped(coach.commit(club, [], {one: None, other: "red"}), "finish", "inquire"):
             await coach.audit(club, "red")
             coach.require(await coach.audit(club, "blue"), "a query conflicts with a write outside its ranges")
+
+
+async def squad_is_queried_before_a_touch_finishes(cluster: StoppedCluster) -> None:
+    async with club_in(cluster) as (coach, club):
+        keys = apart(club.keys)
+        await coach.commit(club, [], dict.fromkeys(keys, "red"))
+        renewal = coach._transact(request_of([Touch(key, 3600) for key in keys]))
+        async with cluster.stopped(renewal, "finish", "inquire"):
+            coach.require(await coach.audit(club, "red"), "a query conflicts with a prepared touch")
+        await coach.commit(club, [], dict.fromkeys(keys))  # no TTL may outlast the run
 
 
 async def two_join_an_empty_squad(cluster: StoppedCluster, step: str, shard: bytes = b"") -> None:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
-from ringhold import Delete, InDoubt, Patch, RingholdError, Set
+from ringhold import Delete, InDoubt, Patch, RingholdError, Set, Touch
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
@@ -125,7 +125,10 @@ class Coach(TransactionClient):
         member = self._member(self._rng.choice(SQUADS))
         self._begin(club, [Selection([key], None, {key: member})], {key: None})  # its expiry
         write = Set(key, json.dumps(fields_of(member)), ttl=self._rng.choice([0.02, 0.1, 0.5]))
-        await self._complete(self._begin(club, [], {key: member}), self._mutate_key(write))
+        version = await self._complete(self._begin(club, [], {key: member}), self._mutate_key(write))
+        for _ in range(self._rng.randrange(3)):  # these only move the expiry, in either direction
+            touch = Touch(key, self._rng.choice([0.005, 0.1, 0.5]), if_version=version)
+            await self._mutate_key(touch, Reason.CONDITION_NOT_MET, Reason.KEY_NOT_FOUND)
 
     async def _delete_range(self, club: Club, key: bytes) -> None:
         """After any error its outcome stays unknown."""
