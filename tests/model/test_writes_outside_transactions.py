@@ -213,3 +213,53 @@ async def test_a_second_client_gets_no_warning_and_may_cause_one_conflict():
             with pytest.raises(InvalidRequest, match="w/ann"):
                 await wallets.transaction(conflict_always)
             assert await coins(wallets) == [432, 0]
+
+
+@asynccontextmanager
+async def hotel_and_second_client(prefix):
+    async with client_of(1) as client:
+        await client.create_index("by_room", prefix="h/", fields=["room", "night"])
+        await client.set(f"{prefix}first", '{"room": "attic", "night": 0}')
+        async with AsyncClient(client._sender.core.endpoints, config=ClientConfig(direct=False)) as second:
+            yield client.namespace(prefix).with_codec("json"), second.namespace(prefix).with_codec("json")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("prefix", ["h/", "h/{inn}/"])
+@virtual_time
+async def test_unrelated_writes_of_a_second_client_do_not_stop_reruns(prefix):
+    """Rivals win three runs, in the first of which the second client also causes its one conflict."""
+    async with hotel_and_second_client(prefix) as (hotel, second):
+
+        async def book(txn):
+            await txn.query({"room": "attic"}, order_by="night").first()
+            await txn.query(prefix="f").count()
+            run = await second.client.increment(f"{prefix}runs")
+            await second.set(f"other-room-{run}", {"room": "cellar"})
+            await second.set(f"past-the-limit-{run}", {"room": "attic", "night": 9})
+            await second.delete_range(prefix="log/")
+            if run == 1:
+                await second.set("match", {"room": "attic", "night": -1.5})
+            if run <= 3:
+                with as_rival():
+                    await hotel.set(f"rival-{run}", {"room": "attic", "night": -run})
+            return run
+
+        assert await hotel.transaction(book) == 4
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("wanted", "key", "runs"), [({"room": "attic"}, "first", 2), ({"room": "attic"}, "new-{}", 3), ({}, "new-{}", 2)]
+)
+@virtual_time
+async def test_a_second_client_that_always_changes_a_query_is_stopped(wanted, key, runs):
+    async with hotel_and_second_client("h/") as (hotel, second):
+
+        async def book(txn):
+            await txn.query(wanted).count()
+            await second.set(key.format(await second.client.increment("runs")), {"room": "attic"})
+
+        with pytest.raises(InvalidRequest, match=f"h/{key.format(2)}"):
+            await hotel.transaction(book)
+        assert await second.client.increment("runs", 0) == runs

@@ -22,7 +22,7 @@ from ...errors import (
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
-from .._core.outside_calls import FunctionRun, current_run, running
+from .._core.outside_calls import FunctionRun, SelfConflicts, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.value_codecs import Codec, Decoded
@@ -285,12 +285,12 @@ async def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     newer: Records | None = None
-    has_conflicted_with_itself = False
+    self_conflicts = SelfConflicts()
     turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}, routing), now_s()
-            run = FunctionRun(reads, routing, current_run(), has_conflicted_with_itself)
+            run = FunctionRun(reads, routing, current_run())
             has_waited = False
             try:
                 with closing(reads), running(run):
@@ -308,8 +308,7 @@ async def run_transaction(
                     return result
             finally:
                 run.has_ended = True
-            run.check_can_rerun()
-            has_conflicted_with_itself = run.has_conflicted_with_itself
+            run.check_can_rerun(self_conflicts)
             if (now := now_s()) >= deadline:
                 break
             has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn

@@ -3,7 +3,7 @@
 They are not part of the transaction, which is rarely what the application means. See docs/guide/transactions.md.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -50,13 +50,38 @@ class OutsideWrite:
     key_range: KeyRange | None = None
     """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
 
-    def conflicting_key(self, reads: "ReadSet") -> bytes | None:
+    def conflicting_key(self, reads: "ReadSet", is_read: Callable[[bytes], bool]) -> bytes | None:
         written = self.keys
         if self.key_range is not None:
             start, end = self.key_range
             candidates = [start, *reads.seen_keys]  # `start` may be in a queried shard
             written = [key for key in candidates if start <= key and (end is None or key < end)]
-        return next(filter(reads.depends_on, written), None)
+        return next(filter(is_read, written), None)
+
+
+@dataclass(slots=True)
+class SelfConflicts:
+    """Counts the runs of one transaction whose queries or reads a second client has invalidated."""
+
+    runs: int = 0
+    unproven: list[OutsideWrite] = field(default_factory=list)
+    """The previous run's writes, unless it is counted. Only the next query shows which have entered an index range."""
+
+    def add_run(self, reads: "ReadSet", writes: list[OutsideWrite]) -> bytes | None:
+        """Returns the key of a conflict if there has been one in an earlier run, too."""
+        earlier_key = first_conflict(self.unproven, reads, reads.has_examined)
+        key = first_conflict(writes, reads, reads.is_known_to_depend_on)
+        self.runs += (earlier_key is not None) + (key is not None)
+        # The keys of a bulk write are unknown, so a record that someone else adds to its range would prove nothing.
+        self.unproven = [each for each in writes if each.key_range is None] if key is None else []
+        if self.runs < 2:
+            return None
+        return earlier_key if key is None else key
+
+
+def first_conflict(writes: Iterable[OutsideWrite], reads: "ReadSet", is_read: Callable[[bytes], bool]) -> bytes | None:
+    keys = (each.conflicting_key(reads, is_read) for each in writes)
+    return next((key for key in keys if key is not None), None)
 
 
 @dataclass(slots=True)
@@ -66,30 +91,28 @@ class FunctionRun:
     reads: "ReadSet"
     routing: "Routing"
     outer: "FunctionRun | None"
-    has_conflicted_with_itself: bool
-    """Whether this run or an earlier one has changed what it read through a second client."""
     writes: list[OutsideWrite] = field(default_factory=list)
     has_ended: bool = False
     """Set after the commit. Until then, a task that the function has left running can make it conflict."""
 
-    def check_can_rerun(self) -> None:
+    def check_can_rerun(self, conflicts: SelfConflicts) -> None:
         """Raises InvalidRequest if the function would conflict with its own write, and repeat it, in every run.
 
-        A second client may cause one conflict, because that is how applications test their retries.
+        A second client writes outside on purpose, so only proven conflicts count against it. It may cause one, because
+        that is how applications test their retries.
         """
-        is_repeated = self.has_conflicted_with_itself
-        for write in self.writes:
-            key = write.conflicting_key(self.reads)
-            if key is None or write.routing.cluster_id != self.routing.cluster_id:
-                continue
-            if is_repeated or write.routing is self.routing:
-                raise InvalidRequest(
-                    Reason.TRANSACTION_INVALID,
-                    f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
-                    "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through "
-                    "txn were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
-                )
-            self.has_conflicted_with_itself = True
+        writes = [each for each in self.writes if each.routing.cluster_id == self.routing.cluster_id]
+        own = [each for each in writes if each.routing is self.routing]
+        key = first_conflict(own, self.reads, self.reads.depends_on)
+        if key is None:
+            key = conflicts.add_run(self.reads, [each for each in writes if each.routing is not self.routing])
+        if key is not None:
+            raise InvalidRequest(
+                Reason.TRANSACTION_INVALID,
+                f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
+                "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through "
+                "txn were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
+            )
 
 
 _RUNNING: ContextVar[FunctionRun | None] = ContextVar("ringhold_transaction", default=None)
@@ -134,7 +157,7 @@ def note_write(write: OutsideWrite, *, only_creates: bool = False) -> OutsideWri
         warn_if_own_client(write.routing, WRITE_OUTSIDE)
     for run in enclosing_runs():
         # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
-        if not only_creates or write.conflicting_key(run.reads) is not None:
+        if not only_creates or write.conflicting_key(run.reads, run.reads.depends_on) is not None:
             run.writes.append(write)
     return write
 

@@ -157,10 +157,19 @@ class ReadSet:
             queries = self._queries.values()
             return key in self.read or any(is_in_scope(key, each.prefix, each.hash_tag) for each in queries)
 
+    def is_known_to_depend_on(self, key: bytes) -> bool:
+        """Whether a write of the key is certain to fail the commit."""
+        with self.lock:
+            return key in self.read or self.has_examined(key) or any(scans(it, key) for it in self._queries.values())
+
+    def has_examined(self, key: bytes) -> bool:
+        """Whether a query has met the record. A response names only the first of those that it does not return."""
+        return key in self._examined or key in self._found
+
     @property
     def seen_keys(self) -> list[bytes]:
-        """The keys of `depended_on`, and the keys that queries have returned."""
-        return [*self.depended_on, *self._found]
+        """The keys of `depended_on`, and the keys that queries have examined or returned."""
+        return [*self.depended_on, *self._examined, *self._found]
 
     @property
     def changed(self) -> set[bytes]:
@@ -272,6 +281,14 @@ class ReadSet:
             self.needs_higher_level = True
             raise size_not_enabled(reads + writes)
         check_operation_counts(reads=reads, writes=writes)
+
+
+def scans(read: ReadRanges, key: bytes) -> bool:
+    """Whether a query has read a range of keys, rather than of an index, that includes this key."""
+    if read.index or not is_in_scope(key, read.prefix, read.hash_tag):
+        return False
+    ranges = zip(read.edges[::2], read.edges[1::2], strict=True)
+    return any(start <= key and (not end or key < end) for start, end in ranges)
 
 
 def version_of(record: Record | None) -> int:
