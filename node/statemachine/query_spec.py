@@ -139,7 +139,7 @@ class RecordTest(Struct, frozen=True):
     is_covered: bool = False
     """For a count: each selected entry proves the filter, unless it is from a nested array (covered_filters.py)."""
     needs_gapless_index: bool = False
-    """For a count of `$ne: null`: leaders refuse it if a match may have no entry (index_gaps.py)."""
+    """For `$ne: null`: leaders refuse the query if a match may have no entry (index_gaps.py)."""
 
 
 class AggregateSpec(NamedTuple):

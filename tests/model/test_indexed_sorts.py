@@ -1,4 +1,4 @@
-"""A descending order uses the index of an optional field, and still returns the records without a value (P19)."""
+"""A descending order and `$ne: null` use the index of an optional field, and miss no record (P19)."""
 
 import random
 from datetime import UTC, date, datetime
@@ -82,31 +82,61 @@ async def test_not_null_is_listed_and_counted_and_warns_only_when_it_scans(monke
 
 
 @pytest.mark.parametrize(
-    ("fields", "gap"),
-    [(["a"], "[]"), sweep(["-a", "b"], "NaN"), sweep(["a:number"], '"NaN"'), sweep(["a:default=0"], "[[null]]")],
+    ("fields", "gap", "order"),
+    [
+        *[(["a"], "[]", order) for order in ("-a", "a", "b", None)],
+        *[sweep(["-a", "b"], "NaN", order) for order in ("-a", "a", ["a", "-b"], ["a", "b"], "-b", None)],
+        *[sweep(["a:number"], '"NaN"', order) for order in ("-a", "a", None)],
+        *[sweep(["a:default=0"], "[[null]]", order) for order in ("-a", "a", None)],
+    ],
 )
 @virtual_time
-async def test_not_null_reads_only_the_index_until_a_match_has_no_entry(fields, gap, monkeypatch):
+async def test_not_null_reads_only_the_index_until_a_match_has_no_entry(fields, gap, order, monkeypatch):
     monkeypatch.setattr(sort_warnings, "QUIET_SCAN_RECORDS_MAX", 1)
     values = [*range(8), [1, 9], [2, None], *[None] * 30]
     async with client_of(3, page_examined_max=4) as client:
-        await store(client, {str(number): {"a": a, "tags": []} for number, a in enumerate(values)})
-        query = partial(client.query, {"a": {"$ne": None}}, order_by="-a")
+        await store(client, {str(number): {"a": a, "b": number % 3, "tags": []} for number, a in enumerate(values)})
+        query = partial(client.query, {"a": {"$ne": None}}, order_by=order)
+        in_order = list if order else sorted
         scanned = await keys_of(query(allow_scan=True))
         await client.create_index("by_a", fields=fields)
-        assert await by_pages(query, 4) == (scanned, scanned)
+        assert [*map(in_order, await by_pages(query, 4))] == [scanned, scanned]
         assert (await query().explain()).examined < 30
         assert await query().count() == len(scanned) == 9
 
         await client.set("gap", f'{{"a": {gap}}}')
         with pytest.warns(UserWarning, match="this query scans all records"):
-            assert await keys_of(query()) == [*scanned, b"gap"]
+            with_gap = await keys_of(query(page_size=4))
+        assert with_gap == ([b"gap", *scanned] if order and order[0] in "ab" else [*scanned, b"gap"])
         with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
             assert await query().count() == 10
 
         await client.delete("gap")
         await client.rebuild_index("by_a")
         assert await query().count() == len(await keys_of(query())) == 9
+
+
+@virtual_time
+async def test_a_gap_between_two_pages_of_not_null_fails_no_query():
+    async with client_of() as client:
+        await client.create_index("by_a", fields=["a"])
+        await store(client, {str(number): {"a": number, "b": number} for number in range(4)})
+        query = partial(client.query, {"a": {"$ne": None}})
+        unsorted, by_b = query(limit=2), query(limit=2, order_by="b")
+        assert await keys_of(unsorted) == await keys_of(by_b) == [b"0", b"1"]
+        await store(client, {"3": {"a": [], "b": 3}})
+        assert await keys_of(query(page_token=unsorted.next_page_token)) == [b"2"]
+        with pytest.warns(UserWarning, match="this query scans all records"):  # the record has kept its place
+            assert await keys_of(query(page_token=by_b.next_page_token, order_by="b")) == [b"2", b"3"]
+
+
+@virtual_time
+async def test_a_transaction_does_not_rely_on_an_index_for_not_null():
+    """Its commit would not notice a new match without an entry."""
+    async with client_of() as client:
+        await client.create_index("by_a", fields=["a"])
+        with pytest.raises(InvalidRequest, match="no index serves the filter"):
+            await client.transaction(lambda txn: txn.query({"a": {"$ne": None}}).count())
 
 
 @virtual_time
@@ -153,13 +183,11 @@ async def test_a_collection_counts_the_untyped_values_that_it_lists():
         await readings.batch([Set(0, Reading()), Set(1, Reading(value=3)), Set(2, Reading(value=4, sensor=2))])
         query = partial(readings.query, {"value": {"$ne": None}, "sensor": 1})
         assert await keys_of(query(order_by="-value")) == [1]
-        with pytest.warns(UserWarning, match="a range in the filter$"):  # no rebuild would avoid this scan
-            assert await readings.query({"value": {"$ne": None}, "is_valid": True}, order_by="-value").count() == 2
+        assert await readings.query({"value": {"$ne": None}, "is_valid": True}).count() == 2
         await readings.set(3, Reading(value=[]))
-        with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
-            assert await query(order_by="-value").count() == 2
-        with pytest.raises(InvalidRequest, match="no index serves the filter"):
-            await query(order_by="value").count()
+        for order in ("-value", "value", None):
+            with pytest.warns(UserWarning, match=r"count\(\) scans all records"):
+                assert await query(order_by=order).count() == 2
 
 
 class Note(BaseModel):

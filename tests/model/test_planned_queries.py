@@ -306,7 +306,7 @@ async def test_a_refusal_says_what_to_do():
             ({"name": "A"}, {"order_by": "age", "allow_scan": True}, "'by_age' is in that order.* --field age$"),
             ({"name": "A"}, {"order_by": "-at"}, "--field name --field at$"),
             ({}, {"order_by": "at"}, "An index has no entry .* --field at$"),
-            ({"age": {"$ne": None}}, {"order_by": "age"}, "give age a value or a range"),
+            ({"name": {"$ne": None}}, {}, "all records under 'u/'. To read them all.* --field name$"),
             ({"age": None}, {}, "all records under 'u/'. Index 'by_age' begins with age.* give allow_scan"),
             ({"age": 1}, {"prefix": ""}, "only the keys under 'u/': give that prefix"),
             ({"old": 1}, {}, "ringhold index rebuild"),

@@ -12,6 +12,12 @@ from ..arguments import wrong_type
 from .index_definitions import FIELDS_MAX
 from .index_fields import split_field_list
 
+GAP_CAUSES = (
+    "[] and NaN match $ne: null but have no index entry, and the index may have missed such a value. Rebuild the index "
+    "at feature level 6 or higher if no record without an entry has an array or NaN there or exceeds 64 KiB"
+)
+"""Why an index does not serve `$ne: null`, and when a rebuild helps (node/statemachine/index_gaps.py)."""
+
 SCANS_AFTER_INDEX = "this query scans all records under its prefix once the index runs out"
 ABSENT_SORT_FIELD = "no matching record has the sort field"
 """The starts of two warnings from nodes, by which clients recognize them."""

@@ -6,8 +6,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
-from ....ring.feature_levels import GAPLESS_INDEXES_LEVEL
 from ..._internal.arguments import Duration, check_bool
+from ..._internal.indexes.sort_orders import GAP_CAUSES
 from ..._internal.program_warnings import warn_program
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
@@ -29,10 +29,9 @@ Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
 COUNT_SCANS = (
-    "count() scans all records under the prefix, because [] and NaN match $ne: null but have no index entry. "
-    "Pass allow_scan, or give the first sort field a value or a range in the filter"
+    f"count() scans all records under the prefix, because {GAP_CAUSES}. "
+    "Otherwise pass allow_scan, or give the field a value or a range in the filter"
 )
-REBUILD_ADVICE = "Rebuild the index instead if no record has such a value"
 
 
 class AsyncQuery(AsyncResults[Item]):
@@ -102,22 +101,17 @@ class AsyncQuery(AsyncResults[Item]):
                 return await self._count()
             return await self._count_pages(request)
         except InvalidRequest as error:
-            if error.reason != Reason.INDEX_NEEDED or not await self._is_served_in_order():
+            if error.reason != Reason.INDEX_NEEDED or not await self._can_be_listed():
                 raise
-        feature_level = self._diagnostics.sender.core.routing.feature_level
-        # A collection's own count names no order, so it scans even if the index has no gaps.
-        rebuild_helps = self._count is None and feature_level >= GAPLESS_INDEXES_LEVEL
-        warn_program(f"{COUNT_SCANS}. {REBUILD_ADVICE}" if rebuild_helps else COUNT_SCANS)
+        warn_program(COUNT_SCANS)
         if self._anew is not None:
             return await self._anew(allow_scan=True, order_by=None, page_token=None).count()
         request.criteria.allow_scan = True
         request.page_token = b""
         return await self._count_pages(request)
 
-    async def _is_served_in_order(self) -> bool:
-        """An index can serve the order of a query without narrowing its filter, as for `$ne: None`."""
-        if not self._request.order_by:
-            return False
+    async def _can_be_listed(self) -> bool:
+        """If the index of a `$ne: None` may lack a match, the nodes refuse the count, but scan for the records."""
         request = copy_message(self._request)
         request.limit = 1
         try:

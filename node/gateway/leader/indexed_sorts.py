@@ -75,7 +75,7 @@ class IndexedSort:
 
     def _with_index(self) -> Sliced[NodeMatches]:
         first, second = self._add_indexed, self._add_remainder
-        if not self._descending:  # a previous page
+        if not self._descending:  # a previous page, or an ascending order with `$ne: null`
             first, second = second, first
         has_ended = (yield from first()) or self._advance(self._nulls.end) or (yield from second())
         found = (yield from self.page.answer())._replace(sort_ties=self._most_ties)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ....api._internal.indexes.sort_orders import GAP_CAUSES
 from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.wire.merge import NodeMatches, response_bytes
 from ....api.errors import InvalidRequest, Overloaded, Reason
@@ -65,6 +66,9 @@ AGGREGATE_S_MAX = 0.2
 
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
+
+INDEX_HAS_GAPS = "the index may lack records that match $ne: null"
+"""Gateways recognize the refusal by these words, with which leaders of release 0.6.0 begin it too."""
 
 NO_MATCHES = NodeMatches((), has_more=False)
 NO_COUNTS: Sequence[GroupCount] = ()
@@ -420,14 +424,14 @@ def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> N
 
 
 def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
-    """Lets a sort skip its scan if `$ne: null` proves an entry. Raises InvalidRequest if a count lacks that proof."""
+    """Lets a sort skip its scan if `$ne: null` proves an entry. Raises InvalidRequest if a query lacks that proof."""
     sorting = spec.result.sorting
     if sorting is None and not spec.test.needs_gapless_index:
         return spec
     index_id = spec.source.declared.get(spec.source.index)
     is_gapless = all(ids is not None and index_id in ids for ids in viewed.gapless)
     if spec.test.needs_gapless_index and not is_gapless:
-        raise InvalidRequest(Reason.INDEX_NEEDED, "the index may lack records that match $ne: null: pass allow_scan")
+        raise InvalidRequest(Reason.INDEX_NEEDED, f"{INDEX_HAS_GAPS}: {GAP_CAUSES}. Otherwise pass allow_scan")
     if not is_gapless or sorting is None or sorting.index is None or spec.test.filter is None:
         return spec
     has_all_matches = excludes_null(sorting.fields[0], WHOLE_RECORD.within(spec.test.filter.root))

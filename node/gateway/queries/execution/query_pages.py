@@ -41,6 +41,7 @@ from ....statemachine.encoding import decode_row
 from ....statemachine.levels import not_enabled
 from ....statemachine.query_spec import Output, QuerySpec, Sorting
 from ....storage.keyspace import END, Bounds, bounds_from
+from ...leader.local_query import INDEX_HAS_GAPS
 from ...records import fill_record, is_stale
 from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
@@ -60,7 +61,7 @@ from .partial_results import NO_SHARE
 from .pipeline import Pipeline
 from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
-from .sort_warnings import warnings_of
+from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
 
 
@@ -92,6 +93,10 @@ def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptio
         raise invalid("`sort_fields` has one item for each of `order_by`")
     fields = [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields]
     return SortOptions(cursor.read_by, fields, may_use_index=not request.with_read_token)
+
+
+def is_for_gaps(error: InvalidRequest) -> bool:
+    return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
 
 
 def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
@@ -133,8 +138,9 @@ class QueryPages:
         asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
         if is_walk(request, topology):
             walk = partial(self._walk, request, asking)
+            preferences = Preferences(reading=reading, accepts_gap_refusal=True)
             return await self._planner.run_criteria(
-                request.criteria, topology, deadline, user, walk, preferences=Preferences(reading=reading)
+                request.criteria, topology, deadline, user, walk, preferences=preferences
             )
         if request.fields:
             check_query_lists(request, limits)
@@ -157,10 +163,18 @@ class QueryPages:
             raise invalid("there are no shares of a previous page: ask without `shares`")
         answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
         counted_order = request.counted_order if request.count_only else ""
-        preferences = Preferences(order, cursor.choice, reading, sort_options(request, cursor), counted_order)
-        return await self._planner.run_criteria(
-            request.criteria, topology, deadline, user, answer, preferences=preferences
-        )
+        sort = sort_options(request, cursor)
+        preferences = Preferences(order, cursor.choice, reading, sort, counted_order, accepts_gap_refusal=True)
+        run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
+        try:
+            return await run(preferences=preferences)
+        except InvalidRequest as error:
+            # Only its caller can begin a count again. A client whose share fails asks a gateway, and gets the warning.
+            if not is_for_gaps(error) or request.count_only or request.shares:
+                raise
+        response = await run(preferences=preferences._replace(choice=SCAN))
+        response.warnings.append(SCANS_FOR_GAPS)
+        return response
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
@@ -246,7 +260,7 @@ class QueryPages:
         try:
             found, began_at, skip = await self._page(call, selection, spec)
         except InvalidRequest as error:
-            if sort is None or error.reason != Reason.INDEX_NEEDED:
+            if sort is None or error.reason != Reason.INDEX_NEEDED or is_for_gaps(error):
                 raise
             raise sort.with_remedy(error) from None
         # It does not say whether the page has taken several reads, which would tell of the hidden keys.
@@ -321,10 +335,14 @@ class QueryPages:
             bounds = source.bounds
             if not sorting.is_given_by_index and not call.cursor.skip:
                 limit = max(limit, min(request.sorted_limit, SORTED_PAGE_ITEMS_MAX))
+        test = plan.spec.test
+        if test.needs_gapless_index and request.page_token and sorting is None and not request.count_only:
+            # The first page has found no gap. A later one is a record that has moved out of the part still to be read.
+            test = replace(test, needs_gapless_index=False)
         return QuerySpec(
             source=replace(source, bounds=bounds, descending=descending),
             limits=replace(plan.spec.limits, matches_max=limit, bytes_max=bytes_max),
-            test=plan.spec.test,
+            test=test,
             result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
         )
 

@@ -4,10 +4,9 @@ from collections.abc import Sequence
 from functools import reduce
 from operator import and_
 
-from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, SCANS_AFTER_INDEX, notation_advice
+from .....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, GAP_CAUSES, SCANS_AFTER_INDEX, notation_advice
 from .....api._internal.wire.merge import NodeMatches
 from .....api.proto.ringhold.v1.queries_pb2 import QueryRequest
-from .....ring.feature_levels import GAPLESS_INDEXES_LEVEL
 from ....statemachine.query_spec import Sorting
 from ...leader.sorting import share_of_limits
 from ..planning.index_advice import range_advice
@@ -18,6 +17,8 @@ WARNING_SHARE = 1 / 4
 
 QUIET_SCAN_RECORDS_MAX = 1_000
 """A smaller scan costs no more than a large page, so it causes no warning."""
+
+SCANS_FOR_GAPS = f"{SCANS_AFTER_INDEX} or in its place, because {GAP_CAUSES}. Otherwise pass allow_scan"
 
 
 def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
@@ -36,10 +37,7 @@ def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[st
     examined = sum([each.examined for each in answers if not (each.has_more or each.index_has_all_matches)])
     if not sort.scans_unasked or examined <= QUIET_SCAN_RECORDS_MAX:
         return []
-    reason = "because [] and NaN match $ne: null but have no index entry"
-    rebuild = f"Rebuild the index at feature level {GAPLESS_INDEXES_LEVEL} or higher if no record has such a value"
-    remedies = f"{rebuild}. Otherwise pass allow_scan"
-    return [f"{SCANS_AFTER_INDEX}, {reason}. {remedies}, or {range_advice(sort.sorting.fields[0])}"]
+    return [f"{SCANS_FOR_GAPS}, or {range_advice(sort.sorting.fields[0])}"]
 
 
 def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:

@@ -34,8 +34,9 @@ from ....statemachine.levels import check_length_enabled, check_notation_enabled
 from ....statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ....storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
-from .index_advice import Unserved, needs_index, why_scanned
-from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, parse_order
+from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, needs_index, why_scanned
+from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, own_path, parse_order, serves_not_null
+from .index_obstacles import named
 from .index_unions import branches_of, has_branches, united_part
 from .partitions import Reading, groups_of
 from .plan_cache import FILTER_SHAPES_MAX, is_usual_text, ranked, serves_any_value
@@ -81,6 +82,9 @@ class Wanted(NamedTuple):
     has_unions: bool = True
     """Whether all leaders can unite indexes, and read long lists of ranges."""
     has_indexed_sorts: bool = False
+    reads_not_null: bool = False
+    """Whether a whole index may serve `$ne: null`."""
+    counted_order: Order = NO_ORDER
 
     @property
     def scope(self) -> Scope:
@@ -98,6 +102,17 @@ class Wanted(NamedTuple):
         is_one_shard = tagged_key(kv_pb2.ScanRequest(prefix=self.criteria.prefix)) is not None
         return not self.order.fields and self.choice in (None, SCAN) and (self.criteria.allow_scan or is_one_shard)
 
+    @property
+    def root(self) -> Scope:
+        return self.scope.within(self.filter.root)
+
+    @property
+    def sorts_by_not_null(self) -> bool:
+        return bool(self.order.fields) and excludes_null(self.order.fields[0], self.root)
+
+    def may_read_all(self, index: KnownIndex) -> bool:
+        return self.user is None or self.user.allows(Right.READ, index.definition.prefix)
+
     def may_query(self, index: KnownIndex) -> bool:
         return self.user is None or self.user.allows(Right.QUERY, index.definition.name.encode())
 
@@ -110,11 +125,12 @@ class Wanted(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """An index that can serve, and how."""
+    """An index that can serve, and how. For `$ne: null`, only the leaders know whether it has all matches."""
 
     known: KnownIndex
     access: Access
     ranges: Sequence[Bounds]
+    may_have_gaps: bool = False
 
 
 class United(NamedTuple):
@@ -136,6 +152,8 @@ class Preferences(NamedTuple):
     """Without them, the query fails if no index gives the order."""
     counted_order: str = ""
     """For a count: the first sort field of the query whose matches it counts."""
+    accepts_gap_refusal: bool = False
+    """Whether an index may serve `$ne: null`, although leaders refuse the plan if it lacks a match (index_gaps.py)."""
 
 
 NO_PREFERENCES = Preferences()
@@ -154,12 +172,17 @@ class CriteriaPlanning:
         preferences: Preferences,
     ) -> None:
         parsed = check_criteria(criteria, topology, limits)
-        order, choice, reading, self._sort, self._counted_order = preferences
+        order, choice, reading, self._sort, counted_order, accepts_gap_refusal = preferences
         self._feature_level = topology.feature_level
         has_unions = topology.feature_level >= UNIONS_LEVEL
         may_use_index = self._sort is not None and self._sort.may_use_index
         has_indexed_sorts = may_use_index and topology.feature_level >= INDEXED_SORTS_LEVEL
-        self._wanted = Wanted(criteria, parsed, order, choice, user, has_unions, has_indexed_sorts)
+        # A token shows that another gateway knows the level.
+        reads_not_null = accepts_gap_refusal and (topology.feature_level >= GAPLESS_INDEXES_LEVEL or choice is not None)
+        counted = parse_order([counted_order]) if counted_order else NO_ORDER
+        self._wanted = Wanted(
+            criteria, parsed, order, choice, user, has_unions, has_indexed_sorts, reads_not_null, counted
+        )
         self._reading = reading or Reading()
         self._groups = asked_groups(criteria, topology)
         self._limits = limits
@@ -181,35 +204,13 @@ class CriteriaPlanning:
             wanted, sort = await with_pauses(self._choose_to_sort(self._sort, catalog))
             chosen = self._chosen
         if isinstance(chosen, RingholdError):
-            if (counted := self._count_of_not_null(catalog)) is None:
-                raise chosen
-            return counted
+            raise chosen
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
         if shape is not None and isinstance(chosen, Choice):
             self._remember(shape, chosen, planned, catalog)
         return planned if sort is None else _with_sort(planned, sort)
-
-    def _count_of_not_null(self, catalog: KnownCatalog) -> QueryPlan | None:
-        """Counts `$ne: null` in the index by which the query is listed. Only the leaders know whether that is exact."""
-        wanted = self._wanted
-        order = parse_order([self._counted_order]) if self._counted_order else NO_ORDER
-        # A token shows that another gateway knows the level.
-        if not order.descending or (self._feature_level < GAPLESS_INDEXES_LEVEL and wanted.choice is None):
-            return None
-        if not excludes_null(order.fields[0], wanted.scope.within(wanted.filter.root)):
-            return None
-        covering = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
-        ready = [each for each in covering if each.id not in catalog.failed and each.id not in self._unready]
-        sort = planned_sort(order, SortOptions(), covering, self._limits, None)
-        if isinstance(sort, RingholdError) or (indexed := _by_index(wanted, sort, ready)) is None:
-            return None
-        self._chosen = whole_index = indexed[0]
-        is_settled = self._is_catalog_current or wanted.choice is not None
-        planned = self._plan(wanted, whole_index, catalog, 0 if is_settled else catalog.version + 1)
-        spec = planned.plan.spec.with_test(needs_gapless_index=True)
-        return planned._replace(plan=planned.plan._replace(spec=spec))
 
     def _lookup_shape(self) -> Hashable:
         """What decides the plan of an equality, besides the catalog and permissions. None if its plan is not cached."""
@@ -246,8 +247,11 @@ class CriteriaPlanning:
 
     @property
     def _may_sort_by_index(self) -> bool:
-        """In ascending order the records without a value come first, and only a whole scan finds them all."""
-        return self._wanted.has_indexed_sorts and self._wanted.order.descending and self._wanted.choice in (None, SCAN)
+        """In ascending order the records without a value come first, so the filter must exclude them."""
+        wanted = self._wanted
+        if not wanted.has_indexed_sorts or wanted.choice not in (None, SCAN):
+            return False
+        return wanted.order.descending or (self._feature_level >= GAPLESS_INDEXES_LEVEL and wanted.sorts_by_not_null)
 
     def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
         """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
@@ -265,16 +269,15 @@ class CriteriaPlanning:
         if isinstance(source, RingholdError):
             self._chosen = without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
-        root = wanted.scope.within(wanted.filter.root)
-        asks_for_values = is_for_lack_of_index(source) and excludes_null(wanted.order.fields[0], root)
-        if self._may_sort_by_index and (source is None or asks_for_values):
+        is_unbounded = is_for_lack_of_index(source) or (isinstance(source, Choice) and source.may_have_gaps)
+        if self._may_sort_by_index and (source is None or (is_unbounded and wanted.sorts_by_not_null)):
             ready = [each for each in covering if each.id not in unready]
             # On a first page, a model reads its fields only like the indexes that may serve.
             read_like = ready if options.fields and not options.read_by else covering
             sort = planned_sort(wanted.order, options, read_like, self._limits, refusal)
             if isinstance(sort, PlannedSort) and (indexed := _by_index(wanted, sort, ready)):
                 self._chosen, sort = indexed
-                return unordered, sort._replace(scans_unasked=asks_for_values)
+                return unordered, sort._replace(scans_unasked=wanted.sorts_by_not_null and not unordered.may_scan)
         sort = planned_sort(wanted.order, options._replace(may_use_index=False), covering, self._limits, refusal)
         if isinstance(sort, RingholdError):  # `probe_for` asks whether the token's gateway knew more than this one
             self._chosen = sort
@@ -329,8 +332,10 @@ class CriteriaPlanning:
         definition = chosen.known.definition
         declared = {definition.name: chosen.known}
         spec = spec.with_source(index=definition.stored_name, declared=assumed_ids(declared))
+        if chosen.may_have_gaps:
+            spec = spec.with_test(needs_gapless_index=True)
         plan = Plan(selected_part(spec, chosen.access, prefix, chosen.ranges), groups, definition, declared)
-        hides_keys = wanted.user is not None and not wanted.user.allows(Right.READ, definition.prefix)
+        hides_keys = not wanted.may_read_all(chosen.known)
         return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys, why)
 
 
@@ -343,8 +348,8 @@ def _is_mirrored(order: Order, chosen: Choice | United | None) -> bool:
 
 def _by_index(wanted: Wanted, sort: PlannedSort, indexes: Sequence[KnownIndex]) -> tuple[Choice, PlannedSort] | None:
     """The sort with an index in place of a scan. A page may end at any of its keys, so the user must see them all."""
-    visible = [it for it in indexes if wanted.user is None or wanted.user.allows(Right.READ, it.definition.prefix)]
-    best = best_sort_index(sort.sorting, visible, wanted.scope.within(wanted.filter.root), wanted.criteria.prefix)
+    visible = list(filter(wanted.may_read_all, indexes))
+    best = best_sort_index(sort.sorting, visible, wanted.root, wanted.criteria.prefix)
     if best is None:
         return None
     known, index = best
@@ -356,7 +361,8 @@ def _with_sort(planned: QueryPlan, sort: PlannedSort) -> QueryPlan:
     """The index of a sort only saves work, so its page tokens are those of a scan."""
     if (index := sort.sorting.index) is None:
         return planned._replace(sort=sort)
-    spec = planned.plan.spec.with_test(filter=planned.filter, once_last=0 not in index.descending)
+    is_read_backwards = sort.sorting.descending != (0 in index.descending)
+    spec = planned.plan.spec.with_test(filter=planned.filter, once_last=is_read_backwards)
     return planned._replace(plan=planned.plan._replace(spec=spec), access=None, choice=SCAN, sort=sort)
 
 
@@ -404,13 +410,42 @@ def choose(
             return united
     if best is not None:
         return Choice(usable[best[0]], best[1], (yield from best[1].ranges_in_slices()))
-    if wanted.may_scan:
+    return None if wanted.may_scan else (yield from _last_resort(wanted, catalog, unready))
+
+
+def _last_resort(
+    wanted: Wanted, catalog: KnownCatalog, unready: Mapping[int, LocalIndex | None]
+) -> Sliced[Choice | RingholdError | None]:
+    """For a filter that bounds no ready index: a whole index for its `$ne: null`, or else the refusal."""
+    not_null = _not_null_indexes(wanted, catalog)
+    if not_null and wanted.choice == SCAN:  # a leader has found a gap
         return None
-    if awaited := (yield from _awaited(wanted, catalog, unready)):
+    if whole := next((each for each in not_null if wanted.may_use(each) and each.id not in unready), None):
+        return Choice(whole, Access(whole.definition, (ANY_VALUE,)), (), may_have_gaps=True)
+    if awaited := (yield from _awaited(wanted, catalog, unready)) or next(filter(wanted.may_use, not_null), None):
         return still_unready(awaited, unready[awaited.id], wanted.user)
     if wanted.choice not in (None, SCAN):
         return invalid_token("the index of the page token has been dropped or changed: restart the query")
     return (yield from needs_index(_unserved(wanted, catalog)))
+
+
+def _not_null_indexes(wanted: Wanted, catalog: KnownCatalog) -> list[KnownIndex]:
+    """The indexes whose first field has `$ne: null` in the filter, the best first, whatever the page token has chosen.
+
+    A gap could be under any key of an index, so the user must see them all.
+    """
+    if not wanted.reads_not_null or wanted.order.fields:
+        return []
+    root, counted = wanted.root, list(map(own_path, wanted.counted_order.fields))
+    covering = filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(wanted.criteria.prefix))
+
+    def rank(index: KnownIndex) -> tuple[bool, bool, int, int, str]:
+        definition = index.definition
+        is_other_field = own_path(definition.fields[0]) not in counted
+        is_whole = definition.filter is None
+        return is_other_field, is_whole, -len(definition.prefix), len(definition.fields), definition.name
+
+    return sorted([it for it in covering if wanted.may_read_all(it) and serves_not_null(it.definition, root)], key=rank)
 
 
 def _united(
@@ -447,7 +482,15 @@ def _unserved(wanted: Wanted, catalog: KnownCatalog) -> Unserved:
     del nearby[NEARBY_INDEXES_MAX:]
     names = frozenset([each.name for each in known])
     return Unserved(
-        wanted.filter, wanted.order, prefix, wanted.scope, nearby, wanted.has_unions, wanted.has_indexed_sorts, names
+        filter=wanted.filter,
+        order=wanted.order,
+        prefix=prefix,
+        outer=wanted.scope,
+        definitions=nearby,
+        has_unions=wanted.has_unions,
+        has_indexed_sorts=wanted.has_indexed_sorts,
+        taken_names=names,
+        reads_not_null=wanted.reads_not_null,
     )
 
 
@@ -459,6 +502,8 @@ def why_no_index(
         return still_unready(awaited, unready[awaited.id], wanted.user).message
     if not is_scan or wanted.filter.is_empty or wanted.choice is not None:
         return ""
+    if not_null := _not_null_indexes(wanted, catalog):
+        return f"{named(not_null[0].definition)} {NOT_NULL_ONLY_WITHOUT_SCAN}"
     return (yield from why_scanned(_unserved(wanted, catalog)))
 
 

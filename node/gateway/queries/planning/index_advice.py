@@ -7,7 +7,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from .....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix, paths_of
+from .....api._internal.filters.conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Not,
+    OneOf,
+    Or,
+    Prefix,
+    paths_of,
+)
 from .....api._internal.filters.parsing import Filter
 from .....api._internal.indexes.conversions import Conversion
 from .....api._internal.indexes.index_definitions import (
@@ -27,7 +37,17 @@ from .....api._internal.values.paths import Path, escaped_name, path_text
 from .....api.errors import InvalidRequest, Reason, format_key
 from .....ring.feature_levels import UNIONS_LEVEL
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
-from .index_choice import CONDITION_WORK_BYTES, IMPLIED_CONVERSIONS, Access, Order, access_to, has_own_filter, own_path
+from .index_choice import (
+    CONDITION_WORK_BYTES,
+    IMPLIED_CONVERSIONS,
+    Access,
+    Order,
+    access_to,
+    excludes_null,
+    has_own_filter,
+    own_path,
+    serves_not_null,
+)
 from .index_obstacles import gap_before_order, named, obstacle_of, other_directions
 from .index_unions import UnionSearch, has_branches
 
@@ -52,6 +72,8 @@ OPERANDS = {
     Conversion.CASELESS: "$caseless",
 }
 
+NOT_NULL_ONLY_WITHOUT_SCAN = "serves $ne: null only without allow_scan, and not within a shard"
+
 
 class Unserved(NamedTuple):
     """A query that none of the `definitions` serves. They are those that its user may know."""
@@ -64,11 +86,24 @@ class Unserved(NamedTuple):
     has_unions: bool
     has_indexed_sorts: bool = False
     taken_names: frozenset[str] = frozenset()
+    reads_not_null: bool = False
+
+    @property
+    def usable(self) -> list[IndexDefinition]:
+        """The indexes whose prefix and rules leave out no record of the query."""
+        return [each for each in self.definitions if self.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
 
     @property
     def needs_values(self) -> bool:
-        """Whether an index serves only if the filter excludes the records without an entry (sort_indexes.py)."""
-        return not (self.has_indexed_sorts and self.order.descending and self.filter.is_empty)
+        """Whether an index serves only if the filter excludes the records without an entry (sort_indexes.py).
+
+        With several sort fields, those records are sorted in memory, which may be what has exceeded the limit.
+        """
+        if not self.has_indexed_sorts or len(self.order.fields) != 1:
+            return True
+        if excludes_null(self.order.fields[0], self.outer.within(self.filter.root)):
+            return not (self.order.descending or self.reads_not_null)
+        return not (self.order.descending and self.filter.is_empty)
 
 
 class Advice(NamedTuple):
@@ -112,6 +147,8 @@ def why_scanned(query: Unserved) -> Sliced[str]:
 def _checked_advice(query: Unserved) -> Sliced[Advice]:
     """Suggests an index only if the planner would use it, once the other branches of an `$or` have theirs."""
     advice = step = yield from _advice_for(query)
+    if not advice.fields and (field := _not_null_field(query)):
+        return Advice([], [field])
     for _ in range(CHECKED_BRANCHES_MAX):
         suggested = _definition_of(step, query)
         if suggested is None or suggested in query.definitions:
@@ -125,6 +162,20 @@ def _checked_advice(query: Unserved) -> Sliced[Advice]:
     return advice
 
 
+def _not_null_field(query: Unserved) -> IndexField | None:
+    """A field whose index would serve the query by its `$ne: null`."""
+    if not query.reads_not_null or query.order.fields:
+        return None
+    root = query.outer.within(query.filter.root)
+    negated = [each.part for each in root.parts if isinstance(each, Not) and isinstance(each.part, Compare)]
+    for condition in negated[:SUGGESTED_FROM_MAX]:
+        (field,) = _compared_fields(condition, ())
+        suggested = _definition_of(Advice([], [field]), query)
+        if suggested is not None and serves_not_null(suggested, root):
+            return field
+    return None
+
+
 def _definition_of(advice: Advice, query: Unserved) -> IndexDefinition | None:
     """Returns None if the advice has no fields, or if they are not valid in an index."""
     texts = advice.field_texts(query.order)
@@ -136,8 +187,7 @@ def _definition_of(advice: Advice, query: Unserved) -> IndexDefinition | None:
 
 
 def _union_search(query: Unserved) -> UnionSearch:
-    usable = [each for each in query.definitions if query.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
-    return UnionSearch(candidates=usable, wanted=query.filter, order=query.order)
+    return UnionSearch(candidates=query.usable, wanted=query.filter, order=query.order)
 
 
 def _advice_for(query: Unserved) -> Sliced[Advice]:
@@ -177,11 +227,12 @@ def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
     for definition in definitions:
         if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
             return Advice([obstacle]) if is_declared else Advice([obstacle, *conditions], fields, lacks_records)
-    for definition in definitions:
-        is_in_order = order.fields and order.place_in(definition) == 0 and has_own_filter(definition, root)
-        if is_in_order and not _has_entry(definition.fields[0], root):
+    usable = [each for each in query.usable if has_own_filter(each, root)]
+    for definition in usable:
+        if order.fields and order.place_in(definition) == 0 and not _has_entry(definition.fields[0], root):
             reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
-            return Advice([reason], () if is_declared else fields, lacks_records)
+            suffices = any(each in usable and not other_directions(each, order) for each in alike)
+            return Advice([reason], () if suffices else fields, lacks_records)
     reasons = conditions or [_missing_conversion(fields, root, order, prefix, definitions)]
     for definition in definitions:
         if prefix.startswith(definition.prefix) and (reason := (yield from _mismatch(definition, root, order))):

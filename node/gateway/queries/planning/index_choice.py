@@ -285,6 +285,12 @@ def excludes_null(field: IndexField, root: Scope) -> bool:
     return Not(Compare(own_path(field), Operator.EQUAL, Operand(None))) in root.parts
 
 
+def serves_not_null(definition: IndexDefinition, root: Scope) -> bool:
+    """Whether all matches are in an index unless it has gaps, which only its leaders know (index_gaps.py)."""
+    first = definition.fields[0]
+    return not definition.has_positions and excludes_null(first, root) and has_own_filter(definition, root)
+
+
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:
     """Whether the filter of a query has each condition of a partial index, so that it matches no record outside."""
     return definition.filter is None or follows_from(set(root.parts), definition.filter.root)

@@ -1,4 +1,4 @@
-"""Chooses the index that gives a descending sort its records with a value (leader/indexed_sorts.py)."""
+"""Chooses the index that gives a sort its records with a value (leader/indexed_sorts.py)."""
 
 import re
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ def best_sort_index(
     sorting: Sorting, indexes: Sequence[KnownIndex], root: Scope, prefix: bytes
 ) -> tuple[KnownIndex, SortIndex] | None:
     """The index that orders by the most fields. None if no index begins with the first."""
-    values = values_of(sorting.fields[0], root, descending=True)
+    values = values_of(sorting.fields[0], root, descending=sorting.descending)
     if values is not None and (values.are_points or not values.has_null):
         return None  # an array then sorts by a selected element, which need not be its first entry
 
