@@ -1,20 +1,24 @@
-"""If an error advises an index, the query works once that index exists."""
+"""If an error or a warning advises an index or a rebuild, following the advice removes it."""
 
 import json
 import random
 import re
 import shlex
+import warnings
 from collections import Counter
-from dataclasses import make_dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from functools import partial
+from typing import ClassVar
 
 import pytest
-from model.cluster import client_of
+from model.cluster import client_of, replaced
 from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
-from ringhold import Index, InvalidRequest
+from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, RingholdError, Set
+from ringhold.node.gateway.queries.execution import sort_warnings
 
 pytestmark = pytest.mark.long
 
@@ -82,6 +86,175 @@ async def check_seeds(seeds):
 @virtual_time
 async def test_the_advised_command_makes_a_query_work(seeds):
     assert (await check_seeds(seeds))["served"] > len(seeds) / 3
+
+
+async def complaints_of(call):
+    """Returns the messages of a call's warnings and of its error."""
+    with warnings.catch_warnings(record=True) as warned:
+        warnings.simplefilter("always")
+        try:
+            await call()
+        except RingholdError as error:
+            return [*(str(each.message) for each in warned), error.message]
+    return [str(each.message) for each in warned]
+
+
+async def listed(query):
+    return [each async for each in query]
+
+
+FILTERS = ({}, {}, {"a": {"$ne": None}}, {"a": {"$ne": None}}, {"b": {"$ne": None}, "c": 0}, {"c": 0}, {"a": None})
+ORDERS = ((), (), ("a",), ("-a",), ("-a",), ("-c",), ("-a", "b"), ("-a", "-b"), ("a", "b"), ("-c", "a"))
+GAPS = ({}, {}, {"a": []}, {"b": [None]}, {"text": "x" * 70_000})
+CALLS = {
+    "list": lambda view, query: listed(query(view)),
+    "first": lambda view, query: query(view).first(),
+    "count": lambda view, query: query(view).count(),
+    "aggregate": lambda view, query: query(view, order_by=None).aggregate({"total": "sum:c"}),
+    "transaction": lambda view, query: view.transaction(lambda txn: listed(query(txn))),
+}
+
+
+async def declare_some_index(view, dice):
+    """It may be from an earlier release, or partial."""
+    fields = dice.choice((["a"], ["a"], ["-a"], ["b"], ["a", "b"], ["c", "b"]))
+    options = dice.choice(({}, {}, {}, {"filter": {"c": 1}}, {"rules": 1} if fields[0] != "-a" else {}))
+    with replaced("GAPLESS_INDEXES_LEVEL", dice.choice((6, 6, 99))):
+        await view.client.create_index("old", prefix="r/", fields=fields, **options)
+
+
+async def follow(message, view, wanted):
+    """Does what a message says, to the indexes and to the filter. Returns the kind of its advice, or None."""
+    if "if no record without an entry has an array or NaN there or exceeds 64 KiB" in message:
+        await view.delete("gap")
+        for each in await view.client.list_indexes():
+            await view.client.rebuild_index(each.name)
+        return "gaps"
+    if "ringhold index rebuild" in message and "To create an index" not in message:
+        await view.client.rebuild_index("old")
+        return "rules"
+    if field := re.search(r"must leave these out: give (\w) a value or a range", message):
+        wanted[field[1]] = {"$gte": 0}
+    if command := message.partition("To create an index: ringhold index create ")[2]:
+        name, _, prefix, *options = shlex.split(command)
+        await view.client.create_index(name, prefix=prefix, fields=options[1::2])
+    return "index" if command else field and "range"
+
+
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 250), marks=pytest.mark.exhaustive)])
+@virtual_time
+async def test_advice_works_on_records_that_exceed_the_limits(seeds, monkeypatch):
+    """The records have many ties and nulls, and sometimes a value that an index misses."""
+    monkeypatch.setattr(sort_warnings, "QUIET_SCAN_RECORDS_MAX", 1)
+    seen = Counter()
+    async with client_of(sort_examined_max=12) as client:
+        view = client.namespace("r/").with_codec("json")
+        await view.batch([Set(str(n), {"a": n if n < 2 else None, "b": n, "c": n % 2}) for n in range(30)])
+        for seed, dice in zip(seeds, map(random.Random, seeds), strict=True):
+            await view.set("gap", dice.choice(GAPS))
+            if dice.random() < 0.8:
+                await declare_some_index(view, dice)
+            wanted = dict(dice.choice(FILTERS))
+            options = {"filter": wanted, "order_by": dice.choice(ORDERS) or None, "allow_scan": dice.random() < 0.3}
+
+            def query(source, options=options, **changed):
+                return source.query(**options | changed)
+
+            call = partial(CALLS[dice.choice(list(CALLS))], view, query)
+            followed = {}
+            while (messages := await complaints_of(call)) and (kind := await follow(messages[-1], view, wanted)):
+                # Only an index that exists can show that it has gaps.
+                assert not followed or (kind == "gaps" and kind not in followed), (seed, options, followed, messages)
+                followed[kind] = messages[-1]
+            assert not (followed and messages), (seed, options, followed, messages)
+            seen.update(followed.keys())
+            await drop_indexes(client)
+    assert seen["index"] > len(seeds) / 4
+    assert seen["gaps"]
+
+
+@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 150), marks=pytest.mark.exhaustive)])
+@virtual_time
+async def test_the_advice_for_a_collection_works_on_records_that_exceed_the_limits(seeds):
+    def collection(indexes):
+        model = make_dataclass("Item", [("a", int | None), ("b", int), ("c", int)], namespace={"__indexes__": indexes})
+        return client.collection(model, prefix="r/")
+
+    served = 0
+    async with client_of(sort_examined_max=12) as client:
+        view = client.namespace("r/").with_codec("json")
+        await view.batch([Set(str(n), {"a": n if n < 2 else None, "b": n, "c": n % 2}) for n in range(30)])
+        for dice in map(random.Random, seeds):
+            indexes = dice.choice(((), (), (Index("old", "a"),), (Index("old", "c", "b"),)))
+            await collection(indexes).ensure_indexes()
+            wanted = dict(dice.choice(FILTERS))
+            options = {"filter": wanted, "order_by": dice.choice(ORDERS) or None, "allow_scan": dice.random() < 0.3}
+            call = partial(CALLS[dice.choice(("list", "count"))], query=lambda it, options=options: it.query(**options))
+            message = "".join(await complaints_of(partial(call, collection(indexes))))
+            if advised := re.search(r"add Index\((.*?)\) to", message):
+                indexes = (*indexes, Index(*json.loads(f"[{advised[1]}]")))
+                await collection(indexes).ensure_indexes()
+            if not_none := re.search(r'the filter needs {"(\w)"', message):
+                wanted[not_none[1]] = {"$ne": None}
+            if ranged := re.search(r"give (\w) a value or a range", message):
+                wanted[ranged[1]] = {"$gte": 0}
+            if advised or not_none or ranged:
+                assert not await complaints_of(partial(call, collection(indexes))), (options, message)
+                served += 1
+            await drop_indexes(client)
+    assert served > len(seeds) / 4
+
+
+@dataclass
+class Member:
+    __indexes__: ClassVar = (Index("by_login", "login", unique=True), Index("by_city", "city"))
+
+    login: str
+    city: str = "Rome"
+
+
+WITH_BASIC_OFFSET = '{"at": "2026-01-01T00:00:00+0100"}'
+
+
+def members(client):
+    return client.collection(Member, prefix="m/")
+
+
+async def follow_in_python(message, client):
+    """Makes the first call that a message names."""
+    named = re.search(r"call (ensure_indexes|rebuild_indexes)\(\)|[Rr]ebuild", message)
+    if named[1]:
+        await getattr(members(client), named[1])()
+    else:
+        await client.rebuild_index("by_city")
+
+
+@pytest.mark.parametrize(
+    ("existing", "call", "cause"),
+    [
+        (None, lambda it: listed(members(it).find("by_city", "Rome")), "does not exist"),
+        (None, lambda it: listed(members(it).query({"city": "Rome"})), "no index serves"),
+        (None, lambda it: members(it).set("1", Member("ann")), "does not exist"),
+        ({"name": "by_login", "fields": ["login"]}, lambda it: members(it).set("1", Member("ann")), "another def"),
+        ({"fields": ["login"]}, lambda it: members(it).ensure_indexes(), "another definition"),
+        ({"fields": ["city"]}, lambda it: members(it).ensure_indexes(), "records that lack a field"),
+        ({"fields": ["city"], "rules": 1}, lambda it: listed(members(it).query({"city": "Bonn"})), "version 0.2.0"),
+        ({"fields": ["city"], "rules": 1}, lambda it: it.query({"city": "Bonn"}, prefix="m/").count(), "version 0.2.0"),
+        ({"fields": ["city.0"], "rules": 2}, lambda it: it.query({"city.0": 1}, prefix="m/").count(), "no position"),
+        ({"fields": ["at:datetime"], "rules": 1}, lambda it: it.set("m/1", WITH_BASIC_OFFSET), "under its rules"),
+    ],
+)
+@virtual_time
+async def test_the_advised_call_repairs_a_missing_or_outdated_index(existing, call, cause):
+    async with client_of() as client:
+        if existing:
+            await client.create_index(**{"name": "by_city", "prefix": "m/"} | existing)
+        (message,) = await complaints_of(partial(call, client))
+        assert cause in message
+        await follow_in_python(message, client)
+        # A client gives some warnings only once.
+        async with AsyncClient(client._sender.core.endpoints, config=ClientConfig(direct=False)) as restarted:
+            assert not await complaints_of(partial(call, restarted))
 
 
 FIELDS = {"name": str, "note": str | None, "tags": list[str], "total": Decimal, "seen": datetime}

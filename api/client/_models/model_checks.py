@@ -295,17 +295,18 @@ def unique_index_mistakes(
 ) -> Iterator[str]:
     for index in wanted:
         found = existing.get(index.definition.name)
+        remedy = "ensure_indexes()"
         if found is None or found.state == "DROPPING":
             problem = "does not exist"
         elif not index.is_served_by(found):
-            problem = "has another definition"
+            problem, remedy = "has another definition", "rebuild_indexes()"
         elif found.state == "FAILED":
             problem = "has failed"
         else:
             continue
         yield (
             f"{model.__name__} declares the unique index {index.definition.name!r}, which {problem}, "
-            "so duplicates are stored: call ensure_indexes() before the first write"
+            f"so duplicates are stored: call {remedy} before the first write"
         )
 
 

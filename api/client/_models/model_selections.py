@@ -63,6 +63,7 @@ LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
 
 _COMMAND = re.compile(r"\. To create an index: .*", re.DOTALL)
+_FILTER_UNSERVED = "no index serves the filter"
 _NEEDS_VALUES = re.compile(r"\. An index has no entry for a record whose .*", re.DOTALL)
 
 
@@ -542,6 +543,8 @@ class PlannedSelection:
         reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", _COMMAND.sub("", message))
         if "$or" not in str(self._given):  # the collection has added it, for the stored forms of a value
             reason = re.sub(r"\. Each branch of \$or needs an index, and .*? has none", "", reason)
+        if reason.startswith(_FILTER_UNSERVED):  # as for a count, which an index of only the order would not serve
+            return f"{reason}. {self.advice(needs_order=False)}"
         if not self.order.paths or not (needs_values := _NEEDS_VALUES.search(reason)):
             return f"{reason}. {self.advice()}"
         reason = reason[: needs_values.start()]
@@ -560,16 +563,18 @@ class PlannedSelection:
             return f"give {path} a value or a range in the filter"
         return f'the filter needs {{{json.dumps(path)}: {{"$ne": None}}}}'
 
-    def advice(self) -> str:
+    def advice(self, *, needs_order: bool = True) -> str:
         """What to do in the terms of the model if no index serves."""
         model = self._model
         if self.filter.unsent:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
         ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
         equal = list(suggested_fields(self._given, ("$eq", "$in")))
-        last = self.order.named or ranges[:1]
+        last = self.order.named if self.order.named and (needs_order or equal) else ranges[:1]
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
+        if not fields and not self._may_scan:
+            fields = tuple(path for path in paths_without_none(self._given) if condition_for_not_none(model, path))[:1]
         if not fields and any(value is None for _, value in selected_values(self._given)):
             return "To find None through an index, also filter on the value of another indexed field."
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):

@@ -26,15 +26,16 @@ def obstacle_of(definition: IndexDefinition, root: Scope, order: Order, prefix: 
     whole = replace(definition, filter=None, rules=rules)
     if (yield from access_to(whole, root, order)) is None:
         return (yield from _too_many_values(whole, root, order)) or (yield from _shared_array(whole, root, order))
+    obstacles = []
     if not prefix.startswith(definition.prefix):
-        return f"{name} has only the keys under {format_key(definition.prefix)}: give that prefix"
-    if definition.rules == FIRST_RULES:
-        return f"{name} has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`"
+        obstacles.append(f"has only the keys under {format_key(definition.prefix)}: give that prefix")
     if not has_own_filter(definition, root):
-        return f"{name} is partial: it serves if the filter contains {definition.filter_text}"
-    if definition.rules < rules:
-        return f"{name} reads no position in an array: at feature level {VALUES_LEVEL}, rebuild it"
-    return ""
+        obstacles.append(f"is partial: it serves if the filter contains {definition.filter_text}")
+    if definition.rules == FIRST_RULES:
+        obstacles.append("has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`")
+    elif definition.rules < rules:
+        obstacles.append(f"reads no position in an array: at feature level {VALUES_LEVEL}, rebuild it")
+    return ". ".join(f"{name} {each}" for each in obstacles)
 
 
 def _too_many_values(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:
