@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import shutil
 import socket
 import ssl
@@ -15,6 +16,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -28,6 +30,9 @@ from .errors import BenchmarkFailed
 
 NODES = 3
 HOST = "127.0.0.1"
+PORTS = range(10_000, 20_000)
+"""Below the ephemeral range, in which the first nodes' outgoing connections could take the port of a slower node."""
+UNUSED_PORTS = iter(random.sample(PORTS, len(PORTS)))
 READY_TIMEOUT_S = 900.0
 """etcd reads all its keys when it starts, which takes several minutes with millions of them."""
 STOP_TIMEOUT_S = 10.0
@@ -335,9 +340,16 @@ def serve_command(folder: Path, number: int) -> list[str]:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports that are free now. They differ, because all are reserved before the first is released."""
-    sockets = [socket.create_server((HOST, 0)) for _ in range(count)]
-    ports = [int(each.getsockname()[1]) for each in sockets]
-    for each in sockets:
-        each.close()
+    """Ports that are free now, and that this process has not chosen before. Raises BenchmarkFailed."""
+    ports = list(islice(filter(is_free, UNUSED_PORTS), count))
+    if len(ports) < count:
+        raise BenchmarkFailed(f"too few ports from {PORTS[0]} to {PORTS[-1]} are free")
     return ports
+
+
+def is_free(port: int) -> bool:
+    try:
+        socket.create_server((HOST, port)).close()
+    except OSError:
+        return False
+    return True
