@@ -187,7 +187,7 @@ class Situations:
         try:
             self._wait_for_calls()
             yield calls
-            calls.update({process.name: process.finish() for process in self._running})
+            calls.update({process.name: after_warm_up(process.finish()) for process in self._running})
         finally:
             for process in self._running:
                 process.kill()
@@ -200,6 +200,12 @@ class Situations:
         wait_until(lambda: all(node.is_ready() for node in members), "all nodes are ready")
         with Client([node.grpc for node in members], timeout=3) as client:
             wait_until(lambda: is_healthy(client, len(members)), "the cluster is healthy")
+
+
+def after_warm_up(calls: Sequence[Call]) -> list[Call]:
+    """Leaves out the first calls, before the situation. On a busy machine, they wait seconds for the JVM to start."""
+    warm = [call for call in calls if call.code == 0][CALLS_BETWEEN]
+    return [call for call in calls if call.began >= warm.began]
 
 
 def is_healthy(client: Client, members: int) -> bool:
