@@ -191,7 +191,7 @@ class CallDetails(grpc.HandlerCallDetails):
 class CallContext:
     """The context of a call without a deadline. The call must not fail."""
 
-    counts_unsent_responses = True
+    reports_unsent_responses = True
 
     def __init__(self) -> None:
         self.metadata: Sequence[tuple[str, str]] = ()

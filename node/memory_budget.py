@@ -73,12 +73,12 @@ class MemoryBudget:
 
     @property
     def arriving_bytes(self) -> int:
-        """gRPC requests that are being received, and responses that wait for the client's flow control."""
+        """gRPC requests that are being received."""
         return self.total_bytes // 4
 
     @property
     def anonymous_call_bytes(self) -> int:
-        """The same for gRPC calls without credentials: health checks, reflection, and the hellos of other nodes."""
+        """gRPC calls without credentials: health checks, reflection, and the hellos of other nodes."""
         return self.total_bytes // 16
 
     @property

@@ -51,7 +51,7 @@ from .peers.bandwidth import serve_padding
 from .peers.dial_log import DialLog
 from .peers.exchange import RequestServer
 from .peers.incarnations import Incarnations
-from .peers.links import LinkChanged
+from .peers.links import LinkChanged, LinkState
 from .peers.sessions import peer_sessions
 from .peers.transport import Transport
 from .rebalance.link_trial import LinkTrial
@@ -554,6 +554,8 @@ class RunningNode:
                     self.indexes.coordinator.wake()
             case LinkChanged(peer_id=peer_id, state=state, hold_down_s=hold_down_s):
                 self.replication.liveness.set_link_state(peer_id, state)
+                if state is LinkState.DOWN:
+                    self.membership.end_departure(peer_id)
                 if hold_down_s and self.is_ready:  # not the links of nodes that are starting or stopping
                     peer = self.topology_store.node_name(peer_id)
                     self._log("link_changed", peer=peer, state=state.name, hold_down_s=hold_down_s)

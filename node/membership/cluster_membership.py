@@ -146,13 +146,17 @@ class ClusterMembership:
         for node in others:
             if node.state is NodeState.REMOVED and node.id in self._leaving:
                 self._departing[node.id] = self._address_of(node)
-                self._context.supervisor.spawn("departure", self._end_departure(node.id))
+                self._context.supervisor.spawn("departure", self._limit_departure(node.id))
         self._leaving = {node.id for node in others if node.state is NodeState.LEAVING}
 
-    async def _end_departure(self, node_id: str) -> None:
+    async def _limit_departure(self, node_id: str) -> None:
         await self._context.clock.sleep(DEPARTURE_S)
-        del self._departing[node_id]
-        self._publish(PeerDeparted())
+        self.end_departure(node_id)
+
+    def end_departure(self, node_id: str) -> None:
+        """Disconnect from a node if it has been decommissioned. Call it when its link fails, because it has exited."""
+        if self._departing.pop(node_id, None) is not None:
+            self._publish(PeerDeparted())
 
     def _record_round_trip(self, node_id: str, seconds: float) -> None:
         if node_id in self.round_trips:

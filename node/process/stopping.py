@@ -29,8 +29,8 @@ from .servers import RunningServers
 REQUESTS_SHARE = 0.75
 """The part of `drain_timeout_s` in which accepted requests may finish."""
 
-LAST_RESPONSES_S_MAX = 0.25
-"""How long gRPC clients have to read the last responses and disconnect. One that only watches health never does."""
+LAST_RESPONSES_S_MIN = 0.25
+"""gRPC clients have the rest of that time to read the last responses and disconnect, but at least this long."""
 
 LIBRARY_TASKS_S_MAX = 0.5
 """How long the process waits at its end for the tasks of libraries."""
@@ -90,19 +90,23 @@ async def drain(node: RunningNode, servers: RunningServers, drain_timeout_s: flo
     This takes about `drain_timeout_s` at most.
     """
     node.begin_drain()
-    requests_s = drain_timeout_s * REQUESTS_SHARE
+    server, requests_s = servers.grpc_server, drain_timeout_s * REQUESTS_SHARE
+    loop = asyncio.get_running_loop()
+    requests_end_at = loop.time() + requests_s
+    finishing = loop.create_task(finish_requests(servers, requests_s))
     try:
-        async with asyncio.timeout(drain_timeout_s), asyncio.TaskGroup() as tasks:
-            finishing = tasks.create_task(finish_requests(servers, requests_s))
-            # Other nodes keep streams on the gRPC port for as long as they forward to this node, or answer it.
-            is_aio = not isinstance(servers.grpc_server, Http2Server)
-            if is_aio:  # it can send GOAWAY only as a part of its stop
-                tasks.create_task(servers.grpc_server.stop(requests_s))
-            await node.stop(lambda: asyncio.shield(finishing))
-            await servers.grpc_server.stop(LAST_RESPONSES_S_MAX)
+        async with asyncio.timeout(drain_timeout_s):
+            if isinstance(server, Http2Server):
+                await node.stop(lambda: finishing)
+                server.end_calls()
+                await server.stop(max(requests_end_at - loop.time(), LAST_RESPONSES_S_MIN))
+            else:  # grpc.aio sends GOAWAY only as a part of its stop, which also waits for the streams of other nodes
+                await asyncio.gather(node.stop(lambda: finishing), server.stop(requests_s))
     except TimeoutError:
         get_logger("node").warning("drain_timed_out", timeout_s=drain_timeout_s)
-        await servers.grpc_server.stop(None)
+    finally:
+        finishing.cancel()
+        await server.stop(None)
 
 
 async def finish_requests(servers: RunningServers, timeout_s: float) -> None:

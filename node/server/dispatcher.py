@@ -125,8 +125,10 @@ class Dispatcher:
         finally:
             self.counters.in_flight -= 1
 
-    def _serves_while_stopping(self, caller: Caller) -> bool:
+    def _serves_while_stopping(self, method: Method, caller: Caller) -> bool:
         """A stock client gets GOAWAY instead of a refusal, so the node answers what was sent before that arrived."""
+        if method.kind in {"stream", "watch"}:  # it would end at once, and too late for the client's retry policy
+            return False
         return self._lifecycle is not None and self._lifecycle.is_finishing_requests and caller.is_stock_client
 
     def admit(self, method: Method, caller: Caller) -> None:
@@ -134,7 +136,7 @@ class Dispatcher:
         try:
             self._check_ready()
         except Unavailable:
-            if not self._serves_while_stopping(caller):
+            if not self._serves_while_stopping(method, caller):
                 raise
         for key, value in caller.headers:
             if key == CLUSTER_ID_KEY and value != self._accepted_cluster_id:
@@ -194,7 +196,7 @@ class Dispatcher:
             try:
                 self._check_ready()
             except Unavailable:
-                if not self._serves_while_stopping(caller):
+                if not self._serves_while_stopping(method, caller):
                     raise
             self._access.identify(method, caller)
             if unread.bytes:

@@ -21,7 +21,7 @@ class Http2Config:
     """What a client may send on a stream without being asked. A larger message costs one more round trip."""
 
     call_bytes_max: int = 128 * MIB
-    """The memory for unfinished requests and unsent responses of authenticated calls."""
+    """The memory for the headers and unfinished requests of authenticated calls."""
     anonymous_call_bytes_max: int = 128 * MIB
     buffer_bytes_max: int = 64 * MIB
     """The memory for the input and output buffers of all connections."""

@@ -6,7 +6,7 @@ always finds room (Choudhury and Hahne, 1998, "Dynamic queue length thresholds")
 
 
 class CallMemory:
-    """The bytes of headers, unfinished requests and unsent responses, by caller."""
+    """The bytes of headers, unfinished requests, and the unsent responses that the dispatcher does not count."""
 
     def __init__(self, bytes_max: int) -> None:
         self.used_bytes = 0

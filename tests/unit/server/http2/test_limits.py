@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
 from support.call_server import dispatcher_of
 from support.grpc_servers import SERVICE, add_service, echo, echo_all
 from support.http2 import (
@@ -29,7 +30,7 @@ from support.http2 import (
 )
 from support.polling import poll_until
 
-from ringhold.api.limits import KIB, MIB
+from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
@@ -55,9 +56,12 @@ async def metadata_of(_, context):
 
 
 @asynccontextmanager
-async def server_with(**settings):
+async def server_with(limits=None, **settings):
     """Afterwards nothing may remain counted."""
-    server, dispatcher = Http2Server(Http2Config(**settings)), dispatcher_of({METHODS[GET[1:]]: repeat_key})
+    server, dispatcher = (
+        Http2Server(Http2Config(**settings)),
+        dispatcher_of({METHODS[GET[1:]]: repeat_key}, limits=limits or Limits()),
+    )
     server.add_generic_rpc_handlers(client_services(dispatcher))
     add_service(server, unary={"Echo": echo, "Metadata": metadata_of}, stream={"EchoAll": echo_all})
     health = await add_standard_services(server)
@@ -162,22 +166,73 @@ async def test_a_response_that_is_never_read_is_cancelled():
         client.call(1, GET)
         client.message(1, REQUEST)
         assert (await client.frame_of(RST_STREAM)).payload == CANCEL
-        assert served.pool.client_memory.used_bytes == 0
+        assert served.counters.unread_answers.bytes == 0
 
 
-async def test_small_unread_responses_are_limited():
-    """Those that fit are delivered once the client reads."""
-    async with (
-        server_with(call_bytes_max=8 * CALL_BYTES) as served,
-        http_connection(served.port, CLOSED_WINDOWS) as client,
-    ):
-        for stream in range(1, 21, 2):
+async def test_small_unread_responses_make_the_node_refuse_further_requests():
+    """None of them is lost, even if the caller has no memory left for its requests."""
+    limits = Limits(unread_answer_bytes_max=160 * KIB)
+    async with server_with(limits, call_bytes_max=1) as served, http_connection(served.port, CLOSED_WINDOWS) as client:
+        frames = []
+        for stream in range(1, 17, 2):
             client.call(stream, GET)
             client.message(stream, REQUEST)
-        reset = [each.stream for each in await client.sync() if each.kind == RST_STREAM]
-        assert reset == [11, 13, 15, 17, 19]
-        client.send(WINDOW_UPDATE, (100).to_bytes(4, "big"), stream=1)
-        assert (await client.status())[:2] == (1, OK)
+            frames += await client.sync()
+        assert statuses(frames) == dict.fromkeys((11, 13, 15), RESOURCE_EXHAUSTED)
+        for stream in range(1, 11, 2):
+            client.send(WINDOW_UPDATE, (100).to_bytes(4, "big"), stream=stream)
+            assert (await client.status())[:2] == (stream, OK)
+
+
+async def test_unread_responses_of_anonymous_calls_are_cancelled():
+    async with (
+        server_with(anonymous_call_bytes_max=8 * CALL_BYTES) as served,
+        http_connection(served.port, CLOSED_WINDOWS) as client,
+    ):
+        describe = ServerReflectionRequest(file_containing_symbol=KV).SerializeToString()
+        for stream in range(1, 9, 2):
+            client.call(stream, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
+            client.message(stream, describe)
+        assert (await client.frame_of(RST_STREAM)).payload == CANCEL
+
+
+async def test_a_deadline_counts_from_the_arrival_of_its_own_call(monkeypatch):
+    """Also on a connection that still has earlier input waiting for its turn."""
+    async with server_with() as served, http_connection(served.port) as client:
+        await client.sync()
+        (own,) = served.server.state.connections
+        monkeypatch.setattr(own, "_will_take_turn", True)
+        client.send(PING, bytes(8))
+        await poll_until(lambda: asyncio.sleep(0, len(own._input) > 0))
+        own._received_at -= 60
+        client.call(1, GET, [("grpc-timeout", "30S")])
+        client.message(1, REQUEST)
+        await poll_until(lambda: asyncio.sleep(0, bytes(own._input).endswith(REQUEST)))
+        served.server.state.scheduler.wait(own._take_turn)
+        assert (await client.status())[1] == OK
+
+
+async def test_headers_that_http2_forbids_are_logged(caplog):
+    """The client learns only that its stream was reset. A call that the client resets is not logged."""
+    async with server_with() as served, http_connection(served.port) as client:
+        client.call(1, GET, [("x-text", "a b")])
+        client.send(RST_STREAM, (1).to_bytes(4, "big"), stream=1)
+        await client.sync()
+        assert not caplog.records
+        client.call(3, GET, [("x-text", "a ")])
+        await client.frame_of(RST_STREAM)
+        assert "--grpc-server aio" in caplog.text
+
+
+async def test_the_calls_left_after_a_drain_end_with_a_status():
+    """The server then waits for the client to disconnect, which shows that it has read all responses."""
+    async with server_with() as served, grpc.aio.insecure_channel(f"127.0.0.1:{served.port}") as channel:
+        watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
+        await watch.read()
+        await served.server.drain()
+        served.server.end_calls()
+        assert await watch.code() is grpc.StatusCode.UNAVAILABLE
+        await served.server.stop(600)
 
 
 async def test_a_status_waits_for_the_window_that_a_message_has_used_up():
