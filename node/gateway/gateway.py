@@ -33,7 +33,7 @@ from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
-from ..statemachine.encoding import Outcome, Verdict, decode_row
+from ..statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, decode_row, value_in_row
 from ..statemachine.levels import check_enabled, not_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
@@ -65,7 +65,7 @@ from .queries.execution.query_pages import QueryPages
 from .queries.execution.scan_pages import scan_page
 from .queries.planning.planner import Planner
 from .queries.planning.request_filters import filter_of
-from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
+from .records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
 from .submitter import Submitter
@@ -221,6 +221,18 @@ class Gateway:
         if self.turns.queues:
             response.last_ticket = self.turns.last_ticket(key)
         return response
+
+    async def get_value(self, key: bytes, deadline: float) -> bytes:
+        """Read only the value of a record, linearizably. Raises as `get`, whose response costs a sixth of a call."""
+        self.limits.check_key(key)
+        topology = self._topology()
+        partition = partition_of(key, topology.partitions)
+        answer = await self.router.read(group_of_partition(partition), (key,), deadline)
+        if (row := answer.rows[0]) is None:
+            raise not_found(header_of(partition, topology, answer.log_time_ms))
+        if not row.startswith((ROW, EXPIRING_ROW)):
+            raise unreadable("the record", ValueError("it is not a row"))
+        return value_in_row(row)
 
     async def mutate(
         self, request: MutationRequest, deadline: float, user: Permissions | None = None

@@ -20,8 +20,7 @@ class LegacyService:
         self._gateway = gateway
 
     async def get(self, request: legacy_pb2.GetRequest, deadline: float) -> legacy_pb2.GetResponse:
-        answer = await self._gateway.get(kv_pb2.GetRequest(key=request.key), deadline)
-        return legacy_pb2.GetResponse(value=answer.value)
+        return legacy_pb2.GetResponse(value=await self._gateway.get_value(request.key, deadline))
 
     async def set(
         self, request: legacy_pb2.SetRequest, deadline: float, user: Permissions | None = None
