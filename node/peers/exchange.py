@@ -1,18 +1,29 @@
 """Requests to peers and their replies, many in one frame.
 
 Replies are matched to requests by their ids. A failed request raises an error that says whether the peer may have
-received it. The contents of requests do not matter here. See docs/internals/network.md.
+received it. The contents of requests do not matter here, except that reads of one key are packed into parallel lists,
+because a message for each would cost more than the read. See docs/internals/network.md.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from math import inf
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from ...api.errors import Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, Reply, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    Failure,
+    Frame,
+    PackedReads,
+    PackedRows,
+    ReadReply,
+    ReadRequest,
+    Reply,
+    Request,
+)
 from ..runtime.supervisor import Supervisor
 from .links import Carrier, FrameNumbers, Links
 from .send_queues import FrameBudget, SendQueue, SendQueues
@@ -24,7 +35,16 @@ ARRIVAL_CHECK_S = 0.5
 """A request in overtime fails after this long without more bytes."""
 WORKING_CHECK_S = 0.25
 """How often a slow attempt checks that its node still works. A higher value delays the retry at a new leader."""
-Message = TypeVar("Message", Request, Reply)
+CHECK_INTERVAL_S_MIN = 0.005
+"""Each check for timeouts visits all pending requests of a peer. So a request may wait this much longer."""
+Message = TypeVar("Message")
+
+PackedRead: TypeAlias = tuple[int, int, int, bytes]
+"""The request's id, its timeout in milliseconds, the group and the key."""
+PackedRow: TypeAlias = tuple[bytes, int, int, bool]
+"""The row (empty if there is none), and the `term`, `log_time_ms` and `versions_may_return` of a ReadReply."""
+ReadNow: TypeAlias = Callable[[int, bytes], PackedRow | None]
+"""Reads a key of a group linearizably, without waiting. After None, the read goes to the `RequestServer`."""
 
 
 class RequestNotSent(Exception):
@@ -66,10 +86,11 @@ class ExchangeConfig:
 class PendingRequest:
     """A request without a reply."""
 
-    reply: asyncio.Future[Reply]
-    timer: asyncio.TimerHandle
+    reply: asyncio.Future[Any]
+    check_at: float
     overtime_s: float
     is_working: Callable[[], bool] | None
+    is_packed: bool = False
     is_sent: bool = False
     bytes_at_check: int = 0
 
@@ -82,7 +103,12 @@ class RequestQueue(SendQueue[Frame]):
         self.numbers = numbers
         self._config = config
         self.pending: dict[int, PendingRequest] = {}
+        self.timer: asyncio.TimerHandle | None = None
+        self.check_at = inf
+        """When the timer checks the pending requests. One timer serves all, because almost none times out."""
+        self.accepts_packed_reads = False
         self.requests: list[Request] = []
+        self.reads: list[PackedRead] = []
         self.replies: list[Reply] = []
         self.reply_sizes: list[int] = []
         self.reply_bytes = 0
@@ -92,46 +118,55 @@ class RequestQueue(SendQueue[Frame]):
         self.on_room: Callable[[], object] | None = None
         """To call after the next frame was taken."""
 
-    @property
-    def expects_more(self) -> bool:
-        return len(self.pending) > 1 or len(self.replies) > 1
-
     def unsent(self) -> int:
-        return len(self.requests) + len(self.replies)
+        return len(self.requests) + len(self.reads) + len(self.replies)
 
     def take_frame(self) -> Frame:
         """Replies have priority, because their requests have been waiting for longer."""
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
-        replies = remove_first(self.replies, budget.fit(self.reply_sizes))
-        self.reply_bytes -= sum(self.reply_sizes[: len(replies)])
-        del self.reply_sizes[: len(replies)]
+        self.numbers.sent += 1
+        frame = Frame(number=self.numbers.sent, accepts_packed_reads=True)
+        if self.replies:
+            count = budget.fit(self.reply_sizes)
+            frame.replies.extend(remove_first(self.replies, count))
+            self.reply_bytes -= sum(remove_first(self.reply_sizes, count))
         if self.on_room is not None:
             asyncio.get_running_loop().call_soon(self.on_room)
             self.on_room = None
-        requests = remove_first(self.requests, budget.fit(request.ByteSize() for request in self.requests))
-        for request in requests:
-            self.pending[request.id].is_sent = True
-        self.numbers.sent += 1
-        return Frame(replies=replies, requests=requests, number=self.numbers.sent)
+        if self.requests:
+            requests = remove_first(self.requests, budget.fit(request.ByteSize() for request in self.requests))
+            for request in requests:
+                self.pending[request.id].is_sent = True
+            frame.requests.extend(requests)
+        if self.reads and (count := budget.fit(len(read[-1]) for read in self.reads)):
+            ids, timeouts_ms, groups, keys = zip(*remove_first(self.reads, count), strict=True)
+            for request_id in ids:
+                self.pending[request_id].is_sent = True
+            frame.reads.MergeFrom(PackedReads(ids=ids, timeouts_ms=timeouts_ms, groups=groups, keys=keys))
+        return frame
 
 
 class Exchange:
     """Sends requests to peers, and passes theirs to the server that `start` names."""
 
     _server: RequestServer
+    _read_now: ReadNow | None
 
     def __init__(self, *, links: Links, supervisor: Supervisor, config: ExchangeConfig | None = None) -> None:
         self._links = links
         self._supervisor = supervisor
         self._config = config or ExchangeConfig()
         self._last_id = 0
+        self._due: dict[RequestQueue, None] = {}
+        """The queues with messages that the next `flush` sends."""
         self.queues = SendQueues[RequestQueue](
             name="frames", supervisor=supervisor, on_session_ended=lambda queue: self.session_ended(queue.session)
         )
 
-    def start(self, server: RequestServer) -> None:
+    def start(self, server: RequestServer, read_now: ReadNow | None = None) -> None:
         """Call this before the first session. The server is built later than this, because it sends requests too."""
         self._server = server
+        self._read_now = read_now
 
     def is_connected(self, peer_id: str) -> bool:
         return self.queues.get_open(peer_id) is not None
@@ -156,6 +191,30 @@ class Exchange:
 
         Raises RequestNotSent. The future raises RequestNotSent or RequestLost.
         """
+        queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
+        allowed_s = timeout_s if is_working is None else timeout_s + overtime_s
+        request.id = self._last_id
+        request.timeout_ms = max(1, int(allowed_s * 1000))
+        queue.requests.append(request)
+        return pending.reply
+
+    def read(
+        self, peer_id: str, group: int, key: bytes, timeout_s: float, overtime_s: float, is_working: Callable[[], bool]
+    ) -> asyncio.Future[Reply | PackedRow]:
+        """As `request`, for a linearizable read of one key. It is packed with others if the peer accepts that."""
+        queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
+        read = self._last_id, int((timeout_s + overtime_s) * 1000) or 1, group, key
+        if queue.accepts_packed_reads:
+            pending.is_packed = True
+            queue.reads.append(read)
+        else:
+            queue.requests.append(unpacked(read))
+        return pending.reply
+
+    def _add_pending(
+        self, peer_id: str, timeout_s: float, overtime_s: float, is_working: Callable[[], bool] | None
+    ) -> tuple[RequestQueue, PendingRequest]:
+        """Register a request under the next id. The caller must put it into the queue. Raises RequestNotSent."""
         queue = self.queues.get_open(peer_id)
         if queue is None:
             raise RequestNotSent(f"no session with node {peer_id}")
@@ -163,15 +222,37 @@ class Exchange:
             raise RequestNotSent(f"{len(queue.pending)} requests to node {peer_id} are already pending")
         loop = asyncio.get_running_loop()
         self._last_id += 1
-        request.id = self._last_id
-        allowed_s = timeout_s if is_working is None else timeout_s + overtime_s
-        request.timeout_ms = max(1, int(allowed_s * 1000))
-        timer = loop.call_later(timeout_s, self._time_out, queue, request.id)
-        pending = PendingRequest(loop.create_future(), timer, overtime_s, is_working)
-        queue.pending[request.id] = pending
-        queue.requests.append(request)
-        queue.notify()
-        return pending.reply
+        pending = PendingRequest(asyncio.Future(loop=loop), loop.time() + timeout_s, overtime_s, is_working)
+        queue.pending[self._last_id] = pending
+        if pending.check_at < queue.check_at:
+            self._check_at(queue, pending.check_at)
+        if queue not in self._due:
+            self._send_soon(queue)
+        return queue, pending
+
+    def _send_soon(self, queue: RequestQueue) -> None:
+        """Send the queue's messages after the callbacks that are ready now, which may add further ones."""
+        if not queue.is_flushed:
+            queue.notify()
+            return
+        if not self._due:
+            asyncio.get_running_loop().call_soon(self.flush)
+        self._due[queue] = None
+
+    def flush(self) -> None:
+        """Send a frame to each peer with new messages. What a connection can't take now is left to its queue's task."""
+        due, self._due = self._due, {}
+        for queue in due:
+            self._send_now(queue)
+
+    def _send_now(self, queue: RequestQueue) -> None:
+        if not queue.unsent() or self.queues.of_session(queue.session) is None:
+            return
+        if queue.is_flushed and queue.session.is_writable:
+            queue.session.send_now(queue.take_frame())
+            self.queues.frames_sent += 1
+        if queue.unsent():
+            queue.notify()
 
     def session_began(self, session: Session[Frame]) -> None:
         numbers = self._links.session_began(session.peer_id, Carrier.REQUESTS, session.bytes_received)
@@ -184,6 +265,8 @@ class Exchange:
         self.queues.remove(queue)
         queue.numbers.is_open = False
         queue.unserved.clear()
+        if queue.timer is not None:
+            queue.timer.cancel()
         self._fail_all(queue, "the session ended")
 
     def give_up_requests(self, peer_id: str) -> None:
@@ -194,6 +277,7 @@ class Exchange:
 
     def _fail_all(self, queue: RequestQueue, reason: str) -> None:
         queue.requests.clear()
+        queue.reads.clear()
         for request_id, pending in list(queue.pending.items()):
             self._fail(queue, request_id, RequestLost(reason) if pending.is_sent else RequestNotSent(reason))
 
@@ -203,17 +287,53 @@ class Exchange:
             return
         queue.numbers.received = frame.number
         queue.bytes_at_last_frame = session.bytes_received()
-        for reply in frame.replies:
-            pending = queue.pending.pop(reply.id, None)
-            if pending is not None:
-                pending.timer.cancel()
+        queue.accepts_packed_reads = frame.accepts_packed_reads
+        for reply in frame.replies[:]:  # a slice is faster than the iterator of protobuf
+            if not reply.id:
+                accept_rows(queue, reply.packed_rows)
+            elif (pending := queue.pending.get(reply.id)) is not None and pending.is_sent:
+                del queue.pending[reply.id]
                 if not pending.reply.done():
                     pending.reply.set_result(reply)
-        now = asyncio.get_running_loop().time()
-        queue.unserved.extend([(request, now + (request.timeout_ms / 1000 or inf)) for request in frame.requests])
-        self._serve(queue, now)
-        if len(queue.unserved) > self._config.unsent_replies_max:
-            self.queues.disconnect_slow_peer(queue)
+        requests = frame.requests[:]
+        if frame.HasField("reads"):
+            requests += self._serve_packed(queue, frame.reads)
+        if requests:
+            now = asyncio.get_running_loop().time()
+            queue.unserved.extend([(request, now + (request.timeout_ms / 1000 or inf)) for request in requests])
+            self._serve(queue, now)
+            if len(queue.unserved) > self._config.unsent_replies_max:
+                self.queues.disconnect_slow_peer(queue)
+        if queue.replies:
+            self._send_now(queue)
+
+    def _serve_packed(self, queue: RequestQueue, reads: PackedReads) -> list[Request]:
+        """Answer the reads that need not wait, in one small reply. Returns the others as requests of their own."""
+        read_now = self._read_now if queue.reply_bytes < self._config.serve_below_bytes else None
+        room = SMALL_REPLY_BYTES_MAX // 2
+        ids: list[int] = []
+        found: list[PackedRow] = []
+        others: list[Request] = []
+        for read in zip(reads.ids[:], reads.timeouts_ms[:], reads.groups[:], reads.keys[:], strict=False):
+            request_id, _, group, key = read
+            try:
+                answer = read_now(group, key) if read_now is not None and room >= 0 else None
+            except Exception as error:
+                self._supervisor.report_request_error(f"request of {queue.session.peer_id}", error)
+                self._respond(queue, request_id, request_failed())
+                continue
+            if answer is None:
+                others.append(unpacked(read))
+            elif (room := room - len(answer[0])) < 0:  # a large reply may be dropped, which its request must be told
+                self._respond(queue, request_id, reply_with(answer))
+            else:
+                ids.append(request_id)
+                found.append(answer)
+        if found:
+            rows, terms, times_ms, may_return = zip(*found, strict=True)
+            packed = PackedRows(ids=ids, rows=rows, terms=terms, log_times_ms=times_ms, versions_may_return=may_return)
+            self._respond(queue, 0, Reply(packed_rows=packed))
+        return others
 
     def _serve(self, queue: RequestQueue, now: float) -> None:
         """Serve requests in their order while there is room, because a frame of small reads can ask for 256 MiB."""
@@ -221,7 +341,7 @@ class Exchange:
             request, deadline = queue.unserved.popleft()
             if deadline < now:
                 continue
-            respond = self._make_respond(queue, request.id)
+            respond = partial(self._respond, queue, request.id)
             try:
                 self._server.serve(request, respond)
             except Exception as error:
@@ -230,44 +350,79 @@ class Exchange:
         if queue.unserved:
             queue.on_room = lambda: self._serve(queue, asyncio.get_running_loop().time())
 
-    def _make_respond(self, queue: RequestQueue, request_id: int) -> Respond:
-        def respond(reply: Reply) -> None:
-            if len(queue.replies) >= self._config.unsent_replies_max:
-                self.queues.disconnect_slow_peer(queue)
-                return
-            if (size := reply.ByteSize()) > SMALL_REPLY_BYTES_MAX:
-                free = self._config.unsent_reply_bytes_max - sum(each.reply_bytes for each in self.queues.all())
-                if queue.reply_bytes >= free:
-                    reply, size = Reply(failure=Failure(reason="LOST", message="there was no room for the reply")), 0
-            reply.id = request_id
-            queue.replies.append(reply)
-            queue.reply_sizes.append(size)
-            queue.reply_bytes += size
-            queue.notify()
+    def _respond(self, queue: RequestQueue, request_id: int, reply: Reply) -> None:
+        if len(queue.replies) >= self._config.unsent_replies_max:
+            self.queues.disconnect_slow_peer(queue)
+            return
+        if (size := reply.ByteSize()) > SMALL_REPLY_BYTES_MAX:
+            free = self._config.unsent_reply_bytes_max - sum(each.reply_bytes for each in self.queues.all())
+            if queue.reply_bytes >= free:
+                reply, size = Reply(failure=Failure(reason="LOST", message="there was no room for the reply")), 0
+        reply.id = request_id
+        queue.replies.append(reply)
+        queue.reply_sizes.append(size)
+        queue.reply_bytes += size
+        if queue not in self._due:
+            self._send_soon(queue)
 
-        return respond
+    def _check_at(self, queue: RequestQueue, check_at: float) -> None:
+        if queue.timer is not None:
+            queue.timer.cancel()
+        queue.check_at = check_at
+        queue.timer = asyncio.get_running_loop().call_at(check_at, self._check_timeouts, queue)
 
-    def _time_out(self, queue: RequestQueue, request_id: int) -> None:
+    def _check_timeouts(self, queue: RequestQueue) -> None:
+        now = max(asyncio.get_running_loop().time(), queue.check_at)
+        queue.timer, queue.check_at = None, inf
+        for request_id in [each for each, pending in queue.pending.items() if pending.check_at <= now]:
+            self._time_out(queue, request_id, now)
+        queue.requests = [request for request in queue.requests if request.id in queue.pending]
+        queue.reads = [read for read in queue.reads if read[0] in queue.pending]
+        if queue.pending:
+            earliest = min(pending.check_at for pending in queue.pending.values())
+            self._check_at(queue, max(earliest, now + CHECK_INTERVAL_S_MIN))
+
+    def _time_out(self, queue: RequestQueue, request_id: int, now: float) -> None:
         pending, received = queue.pending[request_id], queue.session.bytes_received()
         is_arriving = received > max(queue.bytes_at_last_frame, pending.bytes_at_check)
         is_working = pending.is_working is not None and pending.is_working()
         if pending.overtime_s > 0 and (is_arriving or is_working):
-            wait_s = min(ARRIVAL_CHECK_S if is_arriving else WORKING_CHECK_S, pending.overtime_s)
+            late_s = now - pending.check_at  # it counts as overtime, so that late checks do not move the deadline
+            wait_s = min(late_s + (ARRIVAL_CHECK_S if is_arriving else WORKING_CHECK_S), pending.overtime_s)
             pending.overtime_s -= wait_s
             pending.bytes_at_check = received
-            pending.timer = asyncio.get_running_loop().call_later(wait_s, self._time_out, queue, request_id)
+            pending.check_at += wait_s
         elif pending.is_sent:
             self._fail(queue, request_id, RequestLost("no reply in time"))
         else:
-            queue.requests[:] = [request for request in queue.requests if request.id != request_id]
             self._fail(queue, request_id, RequestNotSent("the connection did not accept the request in time"))
 
     @staticmethod
     def _fail(queue: RequestQueue, request_id: int, error: Exception) -> None:
         pending = queue.pending.pop(request_id)
-        pending.timer.cancel()
         if not pending.reply.done():
             pending.reply.set_exception(error)
+
+
+def unpacked(read: PackedRead) -> Request:
+    request_id, timeout_ms, group, key = read
+    return Request(id=request_id, timeout_ms=timeout_ms, read=ReadRequest(group=group, keys=[key]))
+
+
+def reply_with(answer: PackedRow) -> Reply:
+    row, term, log_time_ms, may_return = answer
+    return Reply(read=ReadReply(rows=[row], term=term, log_time_ms=log_time_ms, versions_may_return=may_return))
+
+
+def accept_rows(queue: RequestQueue, sent: PackedRows) -> None:
+    """Complete the packed reads that a peer has answered."""
+    answers = zip(sent.rows[:], sent.terms[:], sent.log_times_ms[:], sent.versions_may_return[:], strict=False)
+    for request_id, answer in zip(sent.ids[:], answers, strict=False):
+        pending = queue.pending.get(request_id)
+        if pending is not None and pending.is_packed and pending.is_sent:
+            del queue.pending[request_id]
+            if not pending.reply.done():
+                pending.reply.set_result(answer)
 
 
 def request_failed() -> Reply:

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, RaftFrame
-from ..runtime.batching import coalesce
 from ..runtime.supervisor import Supervisor
 from .transport import Session, SessionEnded
 
@@ -27,11 +26,6 @@ class SendQueue(ABC, Generic[FrameKind]):
         self._has_messages = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self._is_flushed.set()
-
-    @property
-    def expects_more(self) -> bool:
-        """Whether more messages are likely to follow soon, so that it pays to wait for them before a frame is sent."""
-        return False
 
     @property
     def is_flushed(self) -> bool:
@@ -52,10 +46,7 @@ class SendQueue(ABC, Generic[FrameKind]):
         self._has_messages.set()
 
     async def wait_for_messages(self) -> None:
-        """Return when there are messages, and no more are expected."""
         await self._has_messages.wait()
-        if self.expects_more:
-            await coalesce(self.unsent)
 
     async def send_frame(self) -> None:
         """Raises SessionEnded."""

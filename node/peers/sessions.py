@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from ..context import NodeContext
-from .exchange import Exchange, ExchangeConfig, RequestServer
+from .exchange import Exchange, ExchangeConfig, ReadNow, RequestServer
 from .links import LinkChanged, Links
 from .raft_exchange import HeartbeatRider, RaftExchange, RaftExchangeConfig, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
@@ -30,9 +30,10 @@ class PeerSessions:
         groups: RaftReceiver,
         snapshots: SnapshotServer,
         riders: Sequence[HeartbeatRider] = (),
+        read_now: ReadNow | None = None,
     ) -> None:
         """Pass the requests of peers to `server`, their Raft messages to `groups`, and fetches to `snapshots`."""
-        self.requests.start(server)
+        self.requests.start(server, read_now)
         self.raft.start(groups, riders)
         self.transport.start(PeerHandlers(self.requests, self.raft, snapshots))
 
@@ -51,6 +52,7 @@ class PeerSessions:
 
     async def stop(self) -> None:
         """End all sessions, after unsent messages were sent or `FLUSH_S_MAX` has passed."""
+        self.requests.flush()
         with suppress(TimeoutError):
             async with asyncio.timeout(FLUSH_S_MAX):
                 await self.requests.queues.wait_until_flushed()

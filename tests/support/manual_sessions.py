@@ -22,7 +22,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotChunk,
     SnapshotRequest,
 )
-from ringhold.node.peers.exchange import Exchange, ExchangeConfig, Respond
+from ringhold.node.peers.exchange import Exchange, ExchangeConfig, PackedRow, Respond
 from ringhold.node.peers.links import Links
 from ringhold.node.peers.raft_exchange import RaftExchange, RaftExchangeConfig
 from ringhold.node.peers.sessions import PeerSessions
@@ -210,6 +210,9 @@ class Peers:
 
     def ask(self, number: int = 0, peer_id: str = "b", timeout_s: float = 1.0, size: int = 0) -> asyncio.Future[Reply]:
         return self.exchange.request(peer_id, numbered_request(number, size), timeout_s)
+
+    def read(self, key: bytes, timeout_s: float = 1.0) -> asyncio.Future[Reply | PackedRow]:
+        return self.exchange.read("b", 1, key, timeout_s, 0.0, lambda: False)
 
     def post(self, *terms: int, peer_id: str = "b", size: int = 0) -> None:
         for term in terms:

@@ -16,7 +16,7 @@ from support.ring_nodes import node_record
 from support.virtual_time import eventually
 
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ReadRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.gateway import Gateway, GatewayHost
 from ringhold.node.gateway.leader.local_query import LocalQueries
@@ -83,6 +83,10 @@ class FaultyExchange:
             respond = self._ignore if trouble == REPLY_LOST else partial(self._deliver, answer)
             self._cluster.nodes[peer_id].service.serve(asked, respond)
         return answer
+
+    def read(self, peer_id: str, group: int, key: bytes, timeout_s: float, *_: object) -> asyncio.Future[Reply]:
+        """Reads are not packed, so that each can have its own fault."""
+        return self.request(peer_id, Request(read=ReadRequest(group=group, keys=[key])), timeout_s)
 
     @staticmethod
     def _deliver(answer: asyncio.Future[Reply], reply: Reply) -> None:

@@ -22,13 +22,13 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     Request,
 )
 from ....ring.topology import SYSTEM_GROUP
-from ...peers.exchange import RequestLost, Respond
+from ...peers.exchange import PackedRow, RequestLost, Respond
 from ...reading.assumed_indexes import CatalogDiffers
 from ...reading.projection import PATHS_MAX
 from ...reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ...reading.united_indexes import united_ranges
 from ...replication.groups import Groups, ReadMustWait
-from ...replication.pending import Applied, ReadAnswer
+from ...replication.pending import Applied, NotLeader, ReadAnswer
 from ...replication.proposals import Proposals
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_slice
@@ -124,6 +124,17 @@ class LeaderService:
             except ReadMustWait:
                 return in_task(self._read_waiting)(request, respond)
         return None
+
+    def read_now(self, group: int, key: bytes) -> PackedRow | None:
+        """Answer a packed read. Returns None if it must wait or fails, which `read` then deals with."""
+        keys = (key,)
+        if self._groups.cold_rows(group, keys):
+            return None
+        try:
+            answer = self._groups.read(group, keys)
+        except (NotLeader, ReadMustWait, RingholdError):
+            return None
+        return answer.rows[0] or b"", answer.term, answer.log_time_ms, answer.versions_may_return
 
     async def _read_stale(self, request: Request) -> Reply:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max

@@ -19,7 +19,7 @@ import msgspec
 from ....api._internal.proximity import Proximity
 from ....api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ...peers.exchange import WORKING_CHECK_S, Exchange, RequestLost, RequestNotSent
+from ...peers.exchange import WORKING_CHECK_S, Exchange, PackedRow, RequestLost, RequestNotSent
 from ...replication.commit_stages import CommitStages
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.liveness import Liveness
@@ -169,25 +169,41 @@ class Router:
                 return self.groups.read(group, keys, bytes_max)
             except (NotLeader, ReadMustWait):
                 pass  # it has no lease, or a row is damaged or locked: an attempt waits, or finds the next leader
-        attempts, began_at = self._attempts(group, deadline), self.clock.now()
+        attempts: Attempts | None = None  # almost every read succeeds at once, and needs none
+        began_at = self.clock.now()
         while True:
-            leader = attempts.target = self.pick_target(group)
+            leader = self.pick_target(group)
+            timeout_s = self.retry_policy.timeout_s(deadline) if attempts is None else attempts.timeout_s()
             try:
                 if leader == self.node_id:
                     read = partial(read_waiting, self.groups, group, keys, bytes_max)
-                    return await self.attempt_here(group, read, attempts.timeout_s(), deadline)
-                request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
-                if self.journeys.traceparents:
-                    self.journeys.prepare(request, deadline)
-                reply = await self.request(leader, group, request, attempts.timeout_s(), deadline, led=(group,))
-                answer, rows = reply.read, rows_in(reply, keys, bytes_max)
+                    return await self.attempt_here(group, read, timeout_s, deadline)
+                reply = await self._send_read(leader, group, keys, bytes_max, timeout_s, deadline)
+                answer = answer_in(reply, group, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
-                return ReadAnswer(rows, answer.term, answer.log_time_ms, versions_may_return=answer.versions_may_return)
+                return answer
             except (*UNANSWERED, Unavailable, KeysLocked) as error:
+                attempts = attempts or self._attempts(group, deadline)
+                attempts.target = leader
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
             finally:
                 if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
                     self.journeys.note(deadline, Journey(leader, took_s, CommitStages()))
+
+    def _send_read(
+        self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
+    ) -> Awaitable[Reply | PackedRow]:
+        """A read of one key is packed with others, unless it is traced or may need a relay."""
+        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline)
+        is_direct = self.leader_cache.relay_to(leader) is None or self._is_connected(leader)
+        is_plain = len(keys) == 1 and not bytes_max and deadline not in self.journeys.traceparents
+        if is_plain and is_direct and not self._liveness.is_isolated:
+            is_working = partial(self.is_working, leader, (group,))
+            return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
+        request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
+        if self.journeys.traceparents:
+            self.journeys.prepare(request, deadline)
+        return self._send(leader, request, timeout_s, overtime_s, (group,))
 
     async def call_leader(
         self,
@@ -656,6 +672,17 @@ async def read_waiting(
         return groups.read_confirmed(group, keys, bytes_max)
     except ReadMustWait as wait:
         return await groups.read_after(wait, group, keys, bytes_max, timeout_s)
+
+
+def answer_in(reply: Reply | PackedRow, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer:
+    """The result of a linearizable read on another node. Raises the error of a failed read."""
+    if isinstance(reply, tuple):
+        row, term, log_time_ms, versions_may_return = reply
+        return ReadAnswer([row or None], term, log_time_ms, 0, versions_may_return)
+    if reply.WhichOneof("body") == "failure":
+        raise from_failure(reply.failure, group)
+    read = reply.read
+    return ReadAnswer(rows_in(reply, keys, bytes_max), read.term, read.log_time_ms, 0, read.versions_may_return)
 
 
 def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:

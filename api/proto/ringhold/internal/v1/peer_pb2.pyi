@@ -49,14 +49,44 @@ CONFIRMATION_LOCKED: Confirmation
 CONFIRMATION_LOST: Confirmation
 
 class Frame(_message.Message):
-    __slots__ = ("requests", "replies", "number")
+    __slots__ = ("requests", "replies", "number", "accepts_packed_reads", "reads")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     REPLIES_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_PACKED_READS_FIELD_NUMBER: _ClassVar[int]
+    READS_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[Request]
     replies: _containers.RepeatedCompositeFieldContainer[Reply]
     number: int
-    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
+    accepts_packed_reads: bool
+    reads: PackedReads
+    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ..., number: _Optional[int] = ..., accepts_packed_reads: bool = ..., reads: _Optional[_Union[PackedReads, _Mapping]] = ...) -> None: ...
+
+class PackedReads(_message.Message):
+    __slots__ = ("ids", "timeouts_ms", "groups", "keys")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUTS_MS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    timeouts_ms: _containers.RepeatedScalarFieldContainer[int]
+    groups: _containers.RepeatedScalarFieldContainer[int]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., timeouts_ms: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[int]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class PackedRows(_message.Message):
+    __slots__ = ("ids", "rows", "terms", "log_times_ms", "versions_may_return")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    TERMS_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_MAY_RETURN_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    rows: _containers.RepeatedScalarFieldContainer[bytes]
+    terms: _containers.RepeatedScalarFieldContainer[int]
+    log_times_ms: _containers.RepeatedScalarFieldContainer[int]
+    versions_may_return: _containers.RepeatedScalarFieldContainer[bool]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., rows: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., versions_may_return: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class RaftFrame(_message.Message):
     __slots__ = ("messages", "last_received_heartbeat", "number")
@@ -397,7 +427,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "digest")
+    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "digest", "packed_rows")
     ID_FIELD_NUMBER: _ClassVar[int]
     STAGES_US_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -428,6 +458,7 @@ class Reply(_message.Message):
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     LOOKUP_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
+    PACKED_ROWS_FIELD_NUMBER: _ClassVar[int]
     id: int
     stages_us: _containers.RepeatedScalarFieldContainer[int]
     read: ReadReply
@@ -458,7 +489,8 @@ class Reply(_message.Message):
     claims: ClaimsReply
     lookup: LookupReply
     digest: DigestReply
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ...) -> None: ...
+    packed_rows: PackedRows
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")

@@ -1,0 +1,138 @@
+"""Reads of single keys share lists in a frame, and each keeps its own timeout and outcome."""
+
+import asyncio
+
+import pytest
+from support.manual_sessions import Peers, RequestSession, running_peers
+from support.virtual_time import run_ready_tasks, virtual_time
+
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, PackedReads, PackedRows, Reply
+from ringhold.node.peers.exchange import SMALL_REPLY_BYTES_MAX, ExchangeConfig, PackedRow, RequestLost, RequestNotSent
+
+LARGE_ROW = bytes(SMALL_REPLY_BYTES_MAX)
+
+
+def read_now(_group: int, key: bytes) -> PackedRow | None:
+    if key == b"bug":
+        raise ZeroDivisionError
+    return None if key == b"locked" else (LARGE_ROW if key == b"large" else key.upper(), 2, 3, False)
+
+
+def connect(peers: Peers) -> RequestSession:
+    """A session with a peer that accepts packed reads. This node answers them with `read_now`."""
+    peers.exchange.start(peers.server, read_now)
+    session = peers.connect()
+    peers.exchange.frame_received(session, Frame(accepts_packed_reads=True))
+    return session
+
+
+async def loop_back(peers: Peers, session: RequestSession) -> None:
+    """Receive the frames that were sent, so that the node is its own peer."""
+    await run_ready_tasks()
+    while session.sent:
+        peers.exchange.frame_received(session, session.sent.pop(0))
+        await run_ready_tasks()
+
+
+@virtual_time
+async def test_concurrent_reads_share_one_frame_and_one_reply() -> None:
+    """A read that begins after the frame has left goes into the next one (P4)."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        reads = [peers.read(b"a"), peers.read(b"b")]
+        await run_ready_tasks()
+        late = peers.read(b"a")
+        await run_ready_tasks()
+        assert [frame.reads.keys for frame in session.sent] == [[b"a", b"b"], [b"a"]]
+        peers.exchange.frame_received(session, session.sent[0])
+        (reply,) = session.replies
+        peers.answer(session, reply)
+        assert await asyncio.gather(*reads) == [(b"A", 2, 3, False), (b"B", 2, 3, False)]
+        assert not late.done()
+        late.cancel()
+
+
+@virtual_time
+async def test_a_read_that_waits_or_fails_does_not_affect_the_others() -> None:
+    """The leader serves it as a request of its own, with its own timeout and without another round trip."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        locked, cancelled, failing, quick = peers.read(b"locked", 7), *map(peers.read, (b"a", b"bug", b"b"))
+        cancelled.cancel()
+        await loop_back(peers, session)
+        assert (quick.result()[0], failing.result().failure.reason, locked.done()) == (b"B", "UNKNOWN", False)
+        assert peers.request_errors == ["request of b"]
+        ((request, respond),) = peers.server.asked
+        assert (request.read.keys, request.timeout_ms) == ([b"locked"], 7_000)
+        respond(Reply(failure=Failure(reason="LOCKED")))
+        await loop_back(peers, session)
+        assert (locked.result().failure.reason, peers.exchange.pending_requests) == ("LOCKED", 0)
+
+
+@virtual_time
+async def test_each_read_has_its_own_timeout() -> None:
+    """One that ends in the queue is not sent."""
+    async with running_peers() as peers:
+        session, now = connect(peers), asyncio.get_running_loop().time
+        began_at, patient, hurried = now(), peers.read(b"a", 2), peers.read(b"b", 0.5)
+        await run_ready_tasks()
+        session.accepts_frames.clear()
+        blocked = peers.read(b"c", 3)
+        await run_ready_tasks()
+        unsent = peers.read(b"d", 1)
+        for read, error, after_s in (
+            (hurried, RequestLost, 0.5),
+            (unsent, RequestNotSent, 1),
+            (patient, RequestLost, 2),
+        ):
+            with pytest.raises(error):
+                await read
+            assert now() - began_at == pytest.approx(after_s)
+        session.accepts_frames.set()
+        await run_ready_tasks()
+        assert [key for frame in session.sent for key in frame.reads.keys] == [b"a", b"b", b"c"]
+        blocked.cancel()
+
+
+@virtual_time
+async def test_a_peer_of_an_earlier_release_gets_a_request_for_each_read() -> None:
+    """What a peer accepts holds only for one session, because it can be downgraded."""
+    async with running_peers() as peers:
+        connect(peers)
+        session = peers.connect()
+        peers.answer(session)
+        read = peers.read(b"a")
+        await run_ready_tasks()
+        assert [request.read.keys for request in session.requests] == [[b"a"]]
+        assert not session.sent[0].HasField("reads")
+        read.cancel()
+
+
+@virtual_time
+async def test_large_rows_are_subject_to_the_limits_of_replies() -> None:
+    """After the first large row, the reads wait until the peer has accepted it (P12)."""
+    async with running_peers(ExchangeConfig(serve_below_bytes=1_000)) as peers:
+        session = connect(peers)
+        session.accepts_frames.clear()
+        reads = PackedReads(ids=[1, 2, 3], timeouts_ms=[900] * 3, groups=[1] * 3, keys=[b"a", b"large", b"large"])
+        peers.exchange.frame_received(session, Frame(reads=reads))
+        assert peers.server.asked == []
+        session.accepts_frames.set()
+        await run_ready_tasks()
+        large, packed = session.replies
+        assert (large.id, large.read.rows, packed.packed_rows.ids) == (2, [LARGE_ROW], [1])
+        assert [request.id for request, _ in peers.server.asked] == [3]
+
+
+@virtual_time
+async def test_packed_rows_answer_only_packed_reads() -> None:
+    """A faulty peer can't give another request a result of the wrong type."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        asked = peers.ask()
+        await run_ready_tasks()
+        ids = [session.requests[0].id]
+        rows = PackedRows(ids=ids, rows=[b""], terms=[1], log_times_ms=[1], versions_may_return=[False])
+        peers.answer(session, Reply(packed_rows=rows))
+        with pytest.raises(RequestLost):
+            await asked
