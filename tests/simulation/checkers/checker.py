@@ -31,11 +31,15 @@ class RunChecker:
 
     def check(self) -> None:
         """Add all violations to the history."""
+        self._check_disks(self.check_history())
+
+    def check_history(self) -> dict[bytes, Timeline]:
+        """Add the violations that show without the engines. Returns the timeline of each key."""
         reads = [*self._history.reads, *self._history.stale_reads]
         timelines = timelines_of(self._history.mutations, reads)
         self._check_keys(timelines)
         self._check_pages(timelines)
-        self._check_disks(timelines)
+        return timelines
 
     def _check_keys(self, timelines: dict[bytes, Timeline]) -> None:
         for key in self._history.all_keys():

@@ -68,6 +68,7 @@ from .document_workload import (
 from .impatience import AttemptsAtWork, ImpatientNetwork
 from .journal_workload import Follower, Freezer
 from .model_client import ModelClient
+from .plain_workload import PlainClient
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .squad_workload import Clubs, Coach, Secretary
@@ -332,6 +333,25 @@ class Registers(Activity):
         changes = self._ledgers.documents.values.items()
         counts = Counter(group for (group, _), (key, _) in changes if key in workload.KEYS)
         self._simulator.history.changes_by_group = counts if self._simulator.history.other_keys else None
+        return ()
+
+
+class PlainService(Activity):
+    """Concurrent calls of the original service are linearizable, and its lookups complete (plain_workload.py)."""
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._client = PlainClient(cluster.simulator, cluster.ledgers.documents)
+        self.clients = [self._client]
+
+    async def settle(self) -> None:
+        self._client._history.end_pending(asyncio.get_running_loop().time())
+
+    async def finish(self) -> None:
+        await self._client.read_all()
+
+    def check(self) -> Iterable[str]:
+        self._client.check()
         return ()
 
 
@@ -823,6 +843,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "previous_level": PreviousLevel,
     "healing": Healing,
     "registers": Registers,
+    "plain_service": PlainService,
     "watches": Watches,
     "applications": Applications,
     "record_model": RecordModel,

@@ -96,6 +96,7 @@ FEATURES: Mapping[str, Feature] = {
     "priorities": Feature(0.6, needs=("queue",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
     "slow_nodes": Feature(0.3),
+    "plain_service": Feature(0.3),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -115,6 +116,7 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 Other clients have their own keys, but share the partitions, backups, watches and indexes without a prefix:
 
 * `registers`: write, read and query records with explicit index entries, also without retries, and resolve requests.
+* `plain_service`: send concurrent calls of the original service to one gateway, without retries.
 * `record_model`: check conditions, increments, TTLs, transactions and range deletes against a model of one record.
 * `applications`: run a single-partition bank, a counter, locks, ranges and watchers.
 * `lists`, `bank`: append to lists, transfer money and use leases in cross-partition transactions.
@@ -326,7 +328,9 @@ class Draw:
             _, needs, excludes = FEATURES[name]
             if not self.features.issuperset(needs) or self.features.intersection(excludes):
                 raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
-        if self.features.isdisjoint({*WITH_CLIENTS, "squads", "queue", "backups", "continuous_backup"}):
+        if self.features.isdisjoint(
+            {*WITH_CLIENTS, "squads", "queue", "plain_service", "backups", "continuous_backup"}
+        ):
             raise ValueError("none of these features has a client")
 
     @classmethod

@@ -25,6 +25,7 @@ from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS, PING_METHOD
 from ringhold.api.client._transport.direct_socket import no_answer
 from ringhold.api.errors import RingholdError, error_for
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.ringhold.v1 import (
     backups_pb2,
     cluster_pb2,
@@ -40,6 +41,7 @@ from ringhold.gossip.ports import GossipRequestFailed
 from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.node import RunningNode
 from ringhold.node.server import methods
+from ringhold.node.server.legacy import LegacyService
 
 from .loop import Process
 from .network import Channel, Network
@@ -92,13 +94,18 @@ class CallNetwork:
         *,
         loss: float,
         duplication: float = 0.0,
+        delay_s: float | None = None,
     ) -> bytes:
-        """The response body. Raises ConnectionRefused, ConnectionLost, TimeoutError."""
+        """The response body. `delay_s` replaces the random delay of the request.
+
+        Raises ConnectionRefused, ConnectionLost, TimeoutError.
+        """
         network = self.network
         answer: asyncio.Future[bytes] = self._loop.create_future()
         for _ in range(2 if network.chance(duplication) else 1):
             if not network.chance(loss):
-                network.after(network.delay_s(), self._arrive, source, address, route, body, answer)
+                after_s = network.delay_s() if delay_s is None else delay_s
+                network.after(after_s, self._arrive, source, address, route, body, answer)
             else:
                 self._drop(answer)
         async with asyncio.timeout(timeout_s):
@@ -210,11 +217,16 @@ class ClientService:
         self._loop = asyncio.get_running_loop()
         self._streams: dict[int, tuple[WatchStream, asyncio.TimerHandle]] = {}
         gateway, overview = node.gateway, node.administration.status
+        plain = LegacyService(gateway)
         self._methods: dict[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]] = {
             "Get": (kv_pb2.GetRequest, gateway.get),
             "Set": (kv_pb2.SetRequest, gateway.mutate),
             "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
             "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
+            "PlainGet": (legacy_pb2.GetRequest, plain.get),
+            "PlainSet": (legacy_pb2.SetRequest, plain.set),
+            "PlainDelete": (legacy_pb2.DeleteRequest, plain.delete),
+            "PlainGetByIndex": (legacy_pb2.GetByIndexRequest, plain.get_by_index),
             "Increment": (kv_pb2.IncrementRequest, gateway.mutate),
             "Patch": (kv_pb2.PatchRequest, gateway.mutate),
             "Touch": (kv_pb2.TouchRequest, gateway.mutate),
@@ -321,6 +333,12 @@ class ClientNetwork:
         response = await self._exchange(address, method.path.rpartition("/")[2], request.SerializeToString(), timeout_s)
         return method.response.FromString(response)
 
+    async def call_plain(self, address: str, request: Any, timeout_s: float, delay_s: float) -> Any:
+        """As `call`, for api.DistributedStorageEngine. The request arrives after `delay_s`."""
+        name = type(request).__name__.removesuffix("Request")
+        response = await self._exchange(address, f"Plain{name}", request.SerializeToString(), timeout_s, delay_s)
+        return getattr(legacy_pb2, f"{name}Response").FromString(response)
+
     async def send(self, send: SendRequest, watchdog: AsyncWatchdog) -> ResponseReceived | AttemptFailed:
         """Makes an attempt under the client's real watchdog, whose host is this network."""
 
@@ -363,11 +381,15 @@ class ClientNetwork:
             if not watches.accept(kv_pb2.WatchResponse.FromString(response)):
                 return
 
-    async def _exchange(self, address: str, method: str, request: bytes, timeout_s: float) -> bytes:
+    async def _exchange(
+        self, address: str, method: str, request: bytes, timeout_s: float, delay_s: float | None = None
+    ) -> bytes:
         route = f"{method} {timeout_s!r}"
         loss = self._questions.network.conditions.call_loss
         try:
-            body = await self._questions.call(self.MACHINE, address, route, request, timeout_s, loss=loss)
+            body = await self._questions.call(
+                self.MACHINE, address, route, request, timeout_s, loss=loss, delay_s=delay_s
+            )
         except ConnectionRefused as error:
             raise error_for("NO_ENDPOINT", "there is no connection to the node") from error
         except ConnectionLost as error:

@@ -1,0 +1,63 @@
+"""The mixed workload checks concurrent callers of the original service at one gateway."""
+
+from collections.abc import Sequence
+
+import pytest
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.swarm import Draw
+
+from ringhold.api._internal.wire import joining
+from ringhold.api._internal.wire.joined_pages import Member
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PackedReads, Request
+from ringhold.node.peers.exchange import Exchange, RequestQueue
+
+pytestmark = pytest.mark.long
+
+SEEDS = range(8)
+
+
+def healthy(seed: int) -> Draw:
+    return Draw.only(seed, "plain_service", faults_s=0)
+
+
+def test_its_lookups_are_coalesced_and_its_reads_are_packed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the workload would not test them."""
+    serve_packed, sizes, joined = Exchange._serve_packed, list[int](), list[int]()
+
+    def counting(self: Exchange, queue: RequestQueue, reads: PackedReads) -> list[Request]:
+        sizes.append(len(reads.keys))
+        return serve_packed(self, queue, reads)
+
+    async def script(run: MixedRun) -> None:
+        await run.start()
+        await run.work_before_faults(6)
+        await run.finish()
+        joined.extend(each.node.gateway.joins.joined for each in run.simulator.machines)
+
+    monkeypatch.setattr(Exchange, "_serve_packed", counting)
+    assert run_mixed(healthy(0), script).violations == []
+    assert sum(joined) > 10
+    assert max(sizes) > 1
+
+
+def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The planted bug leaves a party open after its request was sent."""
+
+    def close(party: joining.Party) -> Sequence[Member]:
+        party._asking = party.members
+        party._shape.sent.add(party)
+        if len(party.members) == 1:
+            party._shape.collecting = None
+        return party.members
+
+    def end(party: joining.Party) -> None:
+        if party._shape.collecting is party:
+            party._shape.collecting = None
+        party.is_closed = True
+        original_end(party)
+
+    original_end = joining.Party.end
+    monkeypatch.setattr(joining.Party, "close", close)
+    monkeypatch.setattr(joining.Party, "end", end)
+    violations = (each for seed in SEEDS for each in run_mixed(healthy(seed)).violations)
+    assert "is missing" in next(violations, "")
