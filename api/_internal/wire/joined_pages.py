@@ -18,6 +18,9 @@ from .positions import criteria_checksum
 from .stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, TTL_BYTES
 
 MEMBERS_MAX = 32
+KEY_MEMBERS_MAX = 60
+"""The limit for plain equalities without records. With `FEW_MATCHES` for each, they still fit into one page."""
+
 FEW_MATCHES = 16
 FEW_BYTES = 16 * KIB
 """A larger answer costs more to read than to ask for, so it gains little, and would delay the others."""
@@ -46,6 +49,12 @@ class Member:
         self.value = value
         self.equality = equality
         self.field = equality.field if equality else ""
+
+    @property
+    def members_max(self) -> int:
+        """How many of its shape may share a request. Each request costs every leader, so more are cheaper."""
+        wants_only_keys = not self.field and not self.request.with_records and self.request.HasField("equals")
+        return KEY_MEMBERS_MAX if wants_only_keys else MEMBERS_MAX
 
     def has_only_joined_fields(self) -> bool:
         """The same for all of a shape."""

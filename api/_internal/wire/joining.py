@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from ...errors import Overloaded, RingholdError
-from .joined_pages import MEMBERS_MAX, Member, divide, is_small
+from .joined_pages import Member, divide, is_small
 
 COLLECTING_S_MAX = 0.02
 """While a request of a shape is in flight, the next collects members for at most this long."""
@@ -67,7 +67,7 @@ class Shape:
             return False
         party.members.append(member)
         is_hurried = party.collecting_s() > max(COLLECTING_S_MAX, HURRIED_SHARE * timeout_s)
-        if is_hurried or len(party.members) >= MEMBERS_MAX:
+        if is_hurried or len(party.members) >= party.members_max:
             self.collecting = None
             party.wake_first()
         return not party.is_closed
@@ -80,6 +80,7 @@ class Party:
 
     def __init__(self, *, shape: Shape, first: Member, timeout_s: float) -> None:
         self.members = [first]
+        self.members_max = first.members_max
         self._timeout_s = timeout_s
         self._shape = shape
         self._asking: Sequence[Member] = ()
@@ -105,7 +106,7 @@ class Party:
         self.is_closed = True
         if shape.collecting is self:
             shape.collecting = None
-        self._asking = self.members[:MEMBERS_MAX]
+        self._asking = self.members[: self.members_max]
         shape.was_joined = len(self._asking) > 1
         shape.sent.add(self)
         return self._asking
