@@ -58,7 +58,7 @@ from .rebalance.link_trial import LinkTrial
 from .rebalance.rebalancing import Rebalancing
 from .rebalance.snapshot_advice import SnapshotAdvisor
 from .rebalance.topology_changes import RunInThread, run_inline
-from .replication.downtime import WALL_CLOCK_KEY, Downtime
+from .replication.downtime import Downtime
 from .replication.events import (
     ClaimsStored,
     DiskHealthChanged,
@@ -470,8 +470,7 @@ class RunningNode:
         replication.tallies.resume(load_tallies(self._parts.engine, partial(self.scrubber.report_discarded, "tally")))
         replication.log_clocks.resume(partial(self.scrubber.report_discarded, "clocks"))
         if self.settings.counts_downtime:
-            stored = self._parts.engine.get(WALL_CLOCK_KEY)
-            self._downtime.resume(stored, partial(self.scrubber.report_discarded, "clocks.wall"))
+            self._downtime.resume(self._parts.engine.get, partial(self.scrubber.report_discarded, "clocks.wall"))
         self.scrubber.start()
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())
