@@ -53,6 +53,9 @@ BALLAST_FILE = "ballast"
 BALLAST_BYTES_MAX = 16 * MIB
 """At most half of the reserve. An engine needs about 6 MiB to start and to delete records."""
 
+SMALL_BALLAST_BYTES = 2 * MIB
+"""Lets a small local directory start and serve reads, which takes about 100 KiB."""
+
 MISSING_STEP_BYTES = 16 * MIB
 """Paused compactions are reported again when they lack this much more."""
 
@@ -116,13 +119,17 @@ class FolderDevice:
         space = read_disk_space(self._folder)
         reserve = reserve_in_bytes(self._reserve_bytes, space.total_bytes)
         wanted = min(BALLAST_BYTES_MAX, reserve // 2)
-        if wanted and not self._ballast_bytes and space.free_bytes >= 2 * reserve and self._needs_ballast():
+        free_bytes_min = 2 * reserve
+        if self._ballast_bytes < wanted and self._is_small():
+            wanted = min(wanted, SMALL_BALLAST_BYTES)
+            free_bytes_min = 4 * wanted  # a device that is almost full needs it most
+        if self._ballast_bytes < wanted and space.free_bytes >= free_bytes_min:
             self._create_ballast(wanted)
             space = read_disk_space(self._folder)
         return space._replace(free_bytes=space.free_bytes + self._ballast_bytes)
 
-    def _needs_ballast(self) -> bool:
-        return True
+    def _is_small(self) -> bool:
+        return False
 
     def _create_ballast(self, size: int) -> None:
         file = os.open(self._ballast, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, FILE_MODE)
@@ -133,14 +140,14 @@ class FolderDevice:
 
 
 class LocalDirectoryDevice(FolderDevice):
-    """Has no ballast while the data is smaller than one, because deleting records would then free too little."""
+    """Has a small ballast while the data is smaller than a whole one, which would be most of the directory's size."""
 
-    def _needs_ballast(self) -> bool:
+    def _is_small(self) -> bool:
         size = 0
         for path in self._folder.glob("engine/**/*"):
             with suppress(FileNotFoundError):  # the engine has just deleted it
                 size += path.stat().st_size
-        return size >= BALLAST_BYTES_MAX
+        return size < BALLAST_BYTES_MAX
 
 
 class FakeDevice:

@@ -34,6 +34,7 @@ from ringhold.api._internal.local.locks import is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
+from ringhold.node.datadir.disk_space import SMALL_BALLAST_BYTES
 from ringhold.node.datadir.folder import DataFolder, read_identity
 from ringhold.node.local.children import is_ready
 from ringhold.node.replication.downtime import WALL_CLOCK_KEY
@@ -192,7 +193,7 @@ async def test_the_clients_of_a_process_share_one_private_node(tmp_path: Path) -
         del dropped
         assert await last.increment("n") == 3
     assert nodes_of(path) == []
-    assert sum(each.stat().st_size for each in path.rglob("*")) < 2**20
+    assert sum(each.stat().st_size for each in path.rglob("*")) < 2**20 + SMALL_BALLAST_BYTES
 
 
 @pytest.mark.parametrize(

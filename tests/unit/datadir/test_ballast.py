@@ -10,6 +10,7 @@ from ringhold.node.datadir import disk_space
 from ringhold.node.datadir.disk_space import (
     BALLAST_BYTES_MAX,
     BALLAST_FILE,
+    SMALL_BALLAST_BYTES,
     DiskSpace,
     FolderDevice,
     LocalDirectoryDevice,
@@ -46,11 +47,17 @@ def test_the_ballast_is_deleted_when_the_device_is_almost_full(tmp_path: Path, f
     assert ballast.exists()
 
 
-def test_a_local_directory_gets_its_ballast_when_it_has_grown(tmp_path: Path, free_bytes: list[int]) -> None:
-    """Until then the ballast would be most of its size."""
-    device = LocalDirectoryDevice(tmp_path, 2 * MIB)
+def test_a_local_directory_gets_its_whole_ballast_when_it_has_grown(tmp_path: Path, free_bytes: list[int]) -> None:
+    """Until then that would be most of its size. It gets the small one even below the reserve."""
+    device = LocalDirectoryDevice(tmp_path, 100 * MIB)
     (tmp_path / "engine").mkdir()
-    for size, ballast_bytes in ((MIB, 0), (BALLAST_BYTES_MAX, MIB)):
+    for size, free_mib, ballast_bytes in (
+        (MIB, 7, 0),
+        (MIB, 8, SMALL_BALLAST_BYTES),
+        (MIB, 200, SMALL_BALLAST_BYTES),
+        (BALLAST_BYTES_MAX, 200, BALLAST_BYTES_MAX),
+    ):
+        free_bytes[0] = free_mib * MIB
         (tmp_path / "engine" / "rows").write_bytes(bytes(size))
         assert free_with_ballast(device) == free_bytes[0] + ballast_bytes
 
