@@ -81,7 +81,7 @@ class ClientOptions(NamedTuple):
             lease = self.directory.lease()
             token = settings.token_source() if self.token_file else lease.token
             client = kind(lease.endpoint, token=token, timeout=self.timeout_s, config=config)
-            sender_of(cast("Any", client)).lease = lease  # as in `Client.local`, which always creates and upgrades
+            sender_of(cast("Any", client)).use_directory(lease)  # `Client.local` would always create and upgrade
             return client
         tls = settings.tls or False
         return kind(

@@ -47,6 +47,12 @@ now_s = _clock()
 """The seconds since an arbitrary point in time, including those while the machine was suspended."""
 
 
+def suspended_s() -> float:
+    """The seconds for which the machine has been suspended since an arbitrary point in time. 0 on Windows."""
+    awake_clock = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "CLOCK_MONOTONIC", None))
+    return 0.0 if awake_clock is None else now_s() - time.clock_gettime(awake_clock)
+
+
 def sync(descriptor: int) -> None:
     """Make a file durable. Raises OSError."""
     if not _full_sync(descriptor):

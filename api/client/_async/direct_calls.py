@@ -16,7 +16,7 @@ from ...errors import Reason, error_for
 from ...limits import KIB
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest
 from .._core.config import ClientConfig
-from .._core.liveness import PING_SHARE, is_silent
+from .._core.liveness import PING_SHARE, is_silent, standstill_s
 from .._transport.channels import now_s
 from .._transport.direct_pool import KEPT_AGE_S_MAX, KEPT_IDLE_S_MAX, DirectPool
 from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
@@ -188,6 +188,8 @@ class DirectLink:
         if self.is_closed:
             return
         now, config = now_s(), self._config
+        if self._pool.is_local and (lost_s := standstill_s(self._check_at, now)):
+            self._postpone_calls(lost_s, now)
         earliest = self._end_late_calls(now)
         self.is_ending = self.is_ending or now - self._socket.opened_at > KEPT_AGE_S_MAX
         if not self._sent and not self._waiting:
@@ -205,6 +207,12 @@ class DirectLink:
             self._check_later(now, max(shortest_s, min(CHECK_INTERVAL_S, earliest - now)))
         if self._control or self._waiting:
             self._write_soon()
+
+    def _postpone_calls(self, lost_s: float, now: float) -> None:
+        """Gives the sent calls back the time for which this process has stood still."""
+        for number, (future, deadline, method, body, send) in self._sent.items():
+            self._sent[number] = (future, min(deadline + lost_s, now + send.timeout_s), method, body, send)
+        self._silent_since, self._pinged_at = now, inf
 
     def _ping(self, now: float) -> None:
         if self._pinged_at == inf and not self._has_goodbye:

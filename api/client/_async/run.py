@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
+from ..._internal.host.system import suspended_s
 from ...errors import ConditionNotMet
 from .._core.calls import Call
 from .._core.conflicts import conflict_pauses
@@ -27,11 +28,12 @@ async def read_and_write(
     The errors of `read` are final, also a ConditionNotMet: it may come from the caller's own condition or function.
     """
     pauses = conflict_pauses()
+    awake_deadline = deadline - suspended_s()  # a laptop's sleep is no time spent on conflicts
     while True:
         prepared = await read()
         try:
             return await write(prepared)
         except ConditionNotMet:
-            if now_s() >= deadline:
+            if now_s() - suspended_s() >= awake_deadline:
                 raise
         await asyncio.sleep(next(pauses))

@@ -195,8 +195,9 @@ class Client:
         open the directory share that node, which stops when the last of them closes its clients or exits. With
         `keep_alive`, it waits that many seconds for the next client. `token` is needed only if you have created users.
 
-        Raises RuntimeError if the directory contains unrelated files, is in use by a server or belongs to a cluster of
-        several nodes. With only `ringhold-client` installed, it raises ModuleNotFoundError.
+        Raises RuntimeError if the directory contains unrelated files, is in use by a server or another machine, or
+        belongs to another user or to a cluster of several nodes. With only `ringhold-client` installed, it raises
+        ModuleNotFoundError.
         """
         from ..._internal.local.opening import lease_directory
 
@@ -207,7 +208,7 @@ class Client:
         with ExitStack() as on_failure:
             on_failure.callback(lease.release)
             opened = cls(lease.endpoint, token=token or lease.token, timeout=timeout, config=config)
-            opened._sender.lease = lease
+            opened._sender.use_directory(lease)
             on_failure.pop_all()
         return opened
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 from ..._internal.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
 from .._core.calls import Event, SendRequest
 from .._core.config import ClientConfig
-from .._core.liveness import PING_SHARE, is_silent
+from .._core.liveness import PING_SHARE, is_silent, standstill_s
 from .._transport.channels import now_s
 from .._transport.direct_pool import DirectPool
 from .._transport.direct_socket import DirectSocket, connection_lost, is_of_the_connection, no_answer, not_accepted
@@ -60,7 +60,7 @@ class RequestInFlight(Struct, kw_only=True, eq=False):
         """The event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
         send, config = self.send, self.config
         now = began_at = now_s()
-        sent_at = received_at = self.deadline - send.timeout_s
+        sent_at = received_at = checked_at = self.deadline - send.timeout_s
         pinged_at = inf
         is_ending = False
         step_s = min(SIGNAL_DELAY_S_MAX, PING_SHARE * send.silence_s)
@@ -79,7 +79,10 @@ class RequestInFlight(Struct, kw_only=True, eq=False):
                     raise InvalidFrame(f"a frame of kind {kind} for call {number} was not expected")
                 is_ending, pinged_at = is_ending or kind == GOODBYE, inf
             now = now_s()
-            if has_received:
+            lost_s = standstill_s(checked_at + wait_s, now) if self.pool.is_local else 0.0
+            self.deadline += lost_s
+            sent_at, pinged_at, checked_at = sent_at + lost_s, pinged_at + lost_s, now
+            if has_received or lost_s:
                 received_at = now
             quiet_s = now - received_at
             ping_age_s = inf if is_ending else now - pinged_at  # after its GOODBYE a node answers no PING

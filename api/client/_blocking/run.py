@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
+from ..._internal.host.system import suspended_s
 from ...errors import ConditionNotMet
 from .._core.calls import Call
 from .._core.conflicts import conflict_pauses
@@ -26,11 +27,12 @@ def read_and_write(read: Callable[[], Prepared], write: Callable[[Prepared], Res
     The errors of `read` are final, also a ConditionNotMet: it may come from the caller's own condition or function.
     """
     pauses = conflict_pauses()
+    awake_deadline = deadline - suspended_s()  # a laptop's sleep is no time spent on conflicts
     while True:
         prepared = read()
         try:
             return write(prepared)
         except ConditionNotMet:
-            if now_s() >= deadline:
+            if now_s() - suspended_s() >= awake_deadline:
                 raise
         time.sleep(next(pauses))

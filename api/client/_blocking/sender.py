@@ -84,6 +84,11 @@ class Sender:
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
         return Turns(queue=self._turn_queue, core=self.core, run=self.run)
 
+    def use_directory(self, lease: "DirectoryLease") -> None:
+        """Makes this the sender of a local directory. `close` releases the lease."""
+        self.lease = lease
+        self.core.routing.is_local = True
+
     def close(self) -> None:
         self._is_closed = True
         try:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack
 from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
+from ..._internal.host.system import suspended_s
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
@@ -283,6 +284,7 @@ def run_transaction(
     routing = sender_of(client).core.routing
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
+    awake_deadline = deadline - suspended_s()  # a laptop's sleep is no time spent on conflicts
     newer: Records | None = None
     self_conflicts = SelfConflicts()
     turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
@@ -307,6 +309,7 @@ def run_transaction(
             finally:
                 run.has_ended = True
             run.check_can_rerun(self_conflicts)
+            deadline = awake_deadline + suspended_s()
             if (now := now_s()) >= deadline:
                 break
             has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn

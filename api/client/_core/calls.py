@@ -30,6 +30,7 @@ from ..results import Record
 from .config import ClientConfig
 from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
 from .earlier_patterns import fall_back_to_pcre
+from .liveness import standstill_s
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import LOGGER, PartitionState, Routing
@@ -72,6 +73,9 @@ UNANSWERED = (TIMEOUTS - {Reason.LOCKED}) | {Reason.TIMED_OUT}
 
 FIRST_CONTACT_PAUSE_S = 0.01
 """How often a call checks whether another call has found out which cluster the client belongs to."""
+
+STANDSTILLS_MAX = 3
+"""How often a call to a local directory gets its timeout again. An event loop that is always late must not stall it."""
 
 QUEUED_KEYS_MAX = 1_024
 """With more, all are forgotten. That costs a transaction at most one run in vain."""
@@ -251,6 +255,7 @@ class Call(ABC, Generic[Result]):
     _proximity: "Proximity | None" = None
     """Set for a stale read."""
     _chosen_at = 0.0
+    _standstills = 0
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -324,6 +329,8 @@ class Call(ABC, Generic[Result]):
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
         """Returns the next effect, given the event that followed the previous one."""
+        if now > self._deadline:
+            self._excuse_standstill(now)
         if isinstance(event, SleepEnded):
             if self._is_refused and self._is_out_of_budget(now):
                 return self._on_deadline()
@@ -348,6 +355,12 @@ class Call(ABC, Generic[Result]):
             return self._leave_other_cluster(event.error, now)
         self._record_failure(event.error, now)
         return (on_error or self._handle_error)(event.error, now)
+
+    def _excuse_standstill(self, now: float) -> None:
+        """Restarts the timeout, because the node of a local directory has slept too and had no chance to answer."""
+        if self._context.routing.is_local and standstill_s(self._deadline, now) and self._standstills < STANDSTILLS_MAX:
+            self._standstills += 1
+            self._deadline = now + self._timeout_s
 
     def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
         """The request for the leader of the key's partition. None if the first attempt needs further decisions."""

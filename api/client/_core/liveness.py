@@ -5,6 +5,18 @@ from ...proto.ringhold.v1.cluster_pb2 import TopologyResponse
 PING_SHARE = 0.25
 """A connection is pinged when it has been quiet for this share of an attempt's `silence_s`."""
 
+STANDSTILL_S_MIN = 0.25
+"""A wait that ends later than planned by this much shows that the process has stood still, as in a laptop's sleep."""
+
+
+def standstill_s(due_at: float, now: float) -> float:
+    """How long this process has stood still during a wait until `due_at`, at least.
+
+    >>> standstill_s(5.0, 5.1), standstill_s(5.0, 65.0)
+    (0.0, 60.0)
+    """
+    return now - due_at if now - due_at >= STANDSTILL_S_MIN else 0.0
+
 
 def is_silent(silence_s: float, *, quiet_s: float, ping_age_s: float) -> bool:
     """Whether to abandon an attempt. If this process was too busy to ping in time, the node gets longer.

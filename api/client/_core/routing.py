@@ -115,6 +115,8 @@ class Routing:
         """The serving nodes by their gRPC addresses."""
         self.watched_nodes: Collection[str] = ()
         """The endpoints that attempts wait for while they work. Behind a load balancer, pings may reach other nodes."""
+        self.is_local = False
+        """Whether the only node is that of a local directory, which sleeps whenever this machine does."""
         self.cluster_id = ""
         self.feature_level = 0
         """The highest that a topology has named."""

@@ -81,6 +81,14 @@ class DirectPool:
         self._by_address: dict[str, NodeSockets] = {}
         self._pid = os.getpid()
 
+    @property
+    def is_local(self) -> bool:
+        """Whether the node sleeps with this machine. A standstill then does not count against an attempt.
+
+        A retry could not make up for an abandoned write, because its outcome is forgotten during a long sleep.
+        """
+        return self._routing.is_local
+
     def take(self, address: str, now: float) -> DirectSocket | None:
         """A connection on which nothing has arrived since its last call. If there is none, one may be opened."""
         if (sockets := self._by_address.get(address)) is None:
