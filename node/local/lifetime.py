@@ -86,6 +86,8 @@ class Lifetime:
         has_clients = not clients.try_exclusive()
         clients.unlock()
         visit_ns = os.fstat(gate.descriptor).st_mtime_ns
+        if visit_ns != self._last_visit_ns:
+            os.utime(self._file.descriptor)  # for a client on another machine, which may not see the lock
         if has_clients or visit_ns != self._last_visit_ns:
             self._used_at = now_s()
             self._last_visit_ns = visit_ns

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ...api._internal.host.durability import write_durably
 from ...api._internal.host.installation import version_conflict
-from ...api._internal.local.locks import TOKEN_FILE, network_namespace
+from ...api._internal.local.locks import TOKEN_FILE, boot_id, network_namespace
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 from ...ring.topology import FEATURE_LEVEL
@@ -39,6 +39,7 @@ def serve_directory(directory: Path, lifetime: Lifetime, *, upgrade: bool) -> in
     configure_logs("warning", "text")
     token = secrets.token_hex(32)
     signals = StopSignals()
+    location = {"boot": boot_id(), "network": network_namespace()}
 
     async def announce(node: RunningNode) -> None:
         lifetime.stop_with(partial(asyncio.get_running_loop().call_soon_threadsafe, signals.interrupt))
@@ -46,7 +47,7 @@ def serve_directory(directory: Path, lifetime: Lifetime, *, upgrade: bool) -> in
             await asyncio.sleep(READY_POLL_S)
         if upgrade and node.topology_store.topology.feature_level < FEATURE_LEVEL:
             await raise_feature_level(node)
-        lifetime.report(grpc=node.settings.node.grpc_address, token=token, pid=os.getpid(), network=network_namespace())
+        lifetime.report(grpc=node.settings.node.grpc_address, token=token, pid=os.getpid(), **location)
 
     try:
         with reserved_port() as grpc, reserved_port() as http, asyncio.Runner(loop_factory=NodeEventLoop) as runner:

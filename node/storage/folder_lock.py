@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from ...api._internal.host import system
-from ...api._internal.host.durability import FILE_MODE, make_folder
+from ...api._internal.host.durability import make_folder, open_for_locking
 
 
 class FolderError(Exception):
@@ -31,7 +31,7 @@ class FolderLock:
         self._folder = folder
         try:
             make_folder(folder)
-            self._file = os.open(folder / file_name, os.O_RDWR | os.O_CREAT | system.NO_FOLLOW, FILE_MODE)
+            self._file = open_for_locking(folder / file_name, os.O_CREAT)
         except OSError as error:
             raise folder_error(folder, error) from error
         self._take()

@@ -21,6 +21,18 @@ def write_durably(path: Path, content: bytes) -> None:
     sync_folder(path.parent)
 
 
+def open_for_locking(path: Path, flags: int = 0) -> int:
+    """Open a file for reading and writing, and return a descriptor that has not created it.
+
+    Docker Desktop's bind mounts on macOS are reported to hide a lock on the descriptor that has created the file
+    (docker/for-mac issue 7004).
+    """
+    flags |= os.O_RDWR | system.NO_FOLLOW
+    if flags & os.O_CREAT:
+        os.close(os.open(path, flags, FILE_MODE))
+    return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL))
+
+
 def make_folder(path: Path) -> None:
     """Create a folder and its parents if they are missing, durably. Only this user can read a new folder."""
     if path.is_dir():

@@ -1,30 +1,59 @@
 """The local directories that this process has open. See docs/guide/local.md."""
 
+import _thread
 import asyncio
 import atexit
 import os
 import threading
+import time
 import weakref
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 from ...errors import Reason, Unavailable
 from ..host.durability import make_folder
 from ..host.system import now_s
-from .launching import DATA_LOCK_FILE, NodeHandle, launch_node
-from .locks import CLIENTS_FILE, GATE_FILE, DirectoryError, LockFile, locked_gate, wait_for_unused_node
+from .launching import DATA_LOCK_FILE, NodeHandle, check_no_remote_node, launch_node
+from .locks import (
+    CLIENTS_FILE,
+    GATE_FILE,
+    LOG_FILE,
+    NODE_FILE,
+    TOKEN_FILE,
+    DirectoryError,
+    LockFile,
+    is_trusted,
+    locked_gate,
+    wait_for_unused_node,
+    wrong_owner,
+)
 from .suggestions import with_directory
 
 READY_TIMEOUT_S = 60.0
+GRACE_PERIOD_S = 30.0
+"""How long a directory stays open after its last client was dropped without `close`."""
+
+ENGINE_FOLDER = "engine"
+IDENTITY_FILE = "identity.json"
+DATABASE_FILES = (
+    ENGINE_FOLDER,
+    IDENTITY_FILE,
+    DATA_LOCK_FILE,
+    CLIENTS_FILE,
+    GATE_FILE,
+    NODE_FILE,
+    TOKEN_FILE,
+    LOG_FILE,
+)
 
 
 class OpenDirectory:
     """This process's shared lock on a directory.
 
-    Garbage collection never releases the lock, because Streamlit and notebooks drop a client just before they open
-    the next one.
+    Garbage collection releases the lock only after a grace period, because Streamlit and notebooks drop a client just
+    before they open the next one.
     """
 
     def __init__(self, path: Path) -> None:
@@ -32,6 +61,8 @@ class OpenDirectory:
         self.leases: weakref.WeakSet[DirectoryLease] = weakref.WeakSet()
         self.mutex = threading.RLock()  # a signal handler may close a client
         self._clients: LockFile | None = None
+        self._dropped_at = 0.0
+        self._has_timer = False
 
     @property
     def is_attached(self) -> bool:
@@ -47,12 +78,11 @@ class OpenDirectory:
         deadline = now_s() + READY_TIMEOUT_S
         if self._clients is None:
             self._clients = LockFile(self.path / CLIENTS_FILE, os.O_CREAT)
-        if os.fstat(self._clients.descriptor).st_uid not in (os.geteuid(), 0):  # as for the cluster secret
-            raise DirectoryError("it belongs to another user")
         with locked_gate(self.path, deadline, os.O_CREAT) as gate:
             if not self._clients.try_shared():
                 raise DirectoryError("it is in use by a process with Ringhold 0.5.0, which can't share it")
             if not gate.has_node():
+                check_no_remote_node(self.path, gate)
                 gate.set_keep_alive(0)
                 launch_node(self.path, gate, node_arguments)
             node = NodeHandle(self.path)
@@ -73,14 +103,37 @@ class OpenDirectory:
             clients.close()
             wait_for_unused_node(self.path)
 
+    def note_dropped_lease(self) -> None:
+        """Starts the grace period again. It takes no lock, because a garbage collection can interrupt any code."""
+        self._dropped_at = now_s()
+        if self.is_attached and not self._has_timer:
+            self._has_timer = True
+            try:
+                _thread.start_new_thread(self._close_after_grace_period, ())  # `threading` takes locks
+            except RuntimeError:  # the process is ending, or has too many threads
+                self._has_timer = False
+
+    def _close_after_grace_period(self) -> None:
+        while (left_s := self._dropped_at + GRACE_PERIOD_S - now_s()) > 0:
+            time.sleep(left_s)
+        with self.mutex:
+            self._has_timer = False
+            if not list(self.leases):  # `len` may still count a lease that is being collected
+                self._close_descriptor()
+
+    def _close_descriptor(self) -> None:
+        """Gives up the lock, but leaves it to any process that shares the descriptor through a fork."""
+        clients, self._clients = self._clients, None
+        if clients is not None:
+            os.close(clients.descriptor)
+
     def disown(self) -> None:
         """In a forked process, which takes a lock of its own if it ever uses a client."""
         self.mutex = threading.RLock()
         for lease in self.leases:
             lease.node = None
-        if self._clients is not None:
-            os.close(self._clients.descriptor)
-            self._clients = None
+        self._has_timer = False
+        self._close_descriptor()
 
 
 class DirectoryLease:
@@ -95,6 +148,8 @@ class DirectoryLease:
         self._directory = directory
         self._keep_alive_s = keep_alive_s
         self._node_arguments = node_arguments
+        self._on_drop = weakref.finalize(self, directory.note_dropped_lease)
+        self._on_drop.atexit = False
 
     def token(self) -> str:
         return self._token
@@ -105,8 +160,10 @@ class DirectoryLease:
         with directory.mutex, ExitStack() as on_failure:
             if directory.is_replaced:
                 directory.detach()
-            if not has_data(self.path):
+            if not self.path.exists():
                 make_folder(self.path)
+            check_owners(self.path)
+            has_data(self.path)  # refuses unrelated files
             directory.leases.add(self)
             on_failure.callback(self.release)
             self._attach(lambda _: None)
@@ -143,6 +200,7 @@ class DirectoryLease:
         with directory.mutex:
             self.has_ended = True
             self.node = None
+            self._on_drop.detach()
             if self in directory.leases:
                 directory.leases.remove(self)
                 if not directory.leases:
@@ -160,12 +218,26 @@ class DirectoryLease:
             method(*arguments)
 
 
+def check_owners(path: Path) -> None:
+    """Raises PermissionError if another user could read the data, or would be locked out of their own."""
+    owner = path.stat().st_uid
+    # The directory of a volume or a bind mount often belongs to a user of the host. Its files then decide.
+    if not (is_trusted(owner) or os.path.ismount(path) or os.path.isdir(path / ENGINE_FOLDER)):
+        raise wrong_owner("it", owner)
+    for name in (*DATABASE_FILES, f"{TOKEN_FILE}.new"):  # the token is written to that file first
+        with suppress(FileNotFoundError):
+            owner = (path / name).lstat().st_uid
+            is_locked_out = owner != os.geteuid() and not os.access(path / name, os.R_OK | os.W_OK, effective_ids=True)
+            if not is_trusted(owner) or is_locked_out:
+                raise wrong_owner(name, owner)
+
+
 def has_data(path: Path) -> bool:
     """False if the directory is missing or empty. Raises DirectoryError rather than mix data with unrelated files."""
     names = set(os.listdir(path)) if path.exists() else set()
-    if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {"identity.json", "engine"}:
+    if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {IDENTITY_FILE, ENGINE_FOLDER}:
         return True
-    if (path / "node-1" / "identity.json").exists():
+    if (path / "node-1" / IDENTITY_FILE).exists():
         raise DirectoryError("it belongs to `ringhold dev`: start that, and connect with Client()")
     if unrelated := [name for name in names if not name.startswith(".") and name != "lost+found"]:
         raise DirectoryError(f"it contains other files, such as {min(unrelated)!r}: use a new or empty directory")

@@ -5,12 +5,14 @@ See docs/internals/architecture.md, "Local directories".
 """
 
 import os
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from ..host.durability import FILE_MODE
+from ..host.durability import open_for_locking
 from ..host.system import lock_file, lock_file_shared, now_s, unlock_file
 
 CLIENTS_FILE = "local.lock"
@@ -33,11 +35,14 @@ class DirectoryError(Exception):
 
 
 class LockFile:
-    """An open file that can be locked with flock. Raises OSError."""
+    """An open file that can be locked with flock. Raises OSError, also if the file belongs to another user."""
 
     def __init__(self, path: Path, flags: int = 0) -> None:
-        self.descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW | flags, FILE_MODE)
+        self.descriptor = open_for_locking(path, flags)
         self._pid = os.getpid()
+        if not is_trusted(owner := os.fstat(self.descriptor).st_uid):  # it may be newer than the directory's check
+            os.close(self.descriptor)
+            raise wrong_owner(path.name, owner)
 
     def try_exclusive(self) -> bool:
         return self._try(lock_file)
@@ -99,6 +104,18 @@ class Gate(LockFile):
         self.write(str(seconds) if seconds else "")  # an empty file can be written on a full disk
 
 
+def is_trusted(owner: int) -> bool:
+    """Whether this process may rely on a file of that user. The cluster secret has the same rule."""
+    return owner in (os.geteuid(), 0)
+
+
+def wrong_owner(name: str, owner: int) -> PermissionError:
+    return PermissionError(
+        f"{name} belongs to another user (uid {owner}, and this process has uid {os.geteuid()}): "
+        "run as that user, change the owner, or use a new directory"
+    )
+
+
 def is_locked(path: Path) -> bool:
     """Whether a process holds an exclusive lock on the file."""
     with suppress(FileNotFoundError), closing(LockFile(path)) as file:
@@ -138,6 +155,19 @@ def wait_for_unused_node(directory: Path, *, keep_alive_s: float | None = None) 
                 if gate.keep_alive_s():
                     return
             pause(deadline, f"the node of {directory} does not stop")
+
+
+def boot_id() -> str:
+    """Differs between running machines, but not between the containers of one. Empty if it is unknown.
+
+    A host name would not do: containers have their own, and that of a laptop can change with its network.
+    """
+    try:
+        if sys.platform == "darwin":
+            return subprocess.check_output(["/usr/sbin/sysctl", "-n", "kern.bootsessionuuid"], text=True).strip()
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except (OSError, subprocess.CalledProcessError):
+        return ""
 
 
 def network_namespace() -> str:
