@@ -50,6 +50,9 @@ runs alone, which is several times the work."""
 FINISH_S_MAX = 2.0
 """For finishes that no caller waits for. Afterwards they are left to the resolvers."""
 
+SLEEP_S_MIN = 60.0
+"""A request that is overdue by this much has slept with its machine, and the caller of a local directory with it."""
+
 SMALL_COMMAND_CLAIMS_MAX = 4
 LARGE_COMMANDS_MAX = 4
 """Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
@@ -351,6 +354,8 @@ class Coordinator:
             if positions_of_parts:
                 self._in_background(self._finish(home, decision, self._finish_by()))
             return outcome
+        if self._router.clock.now() - deadline > SLEEP_S_MIN:  # a retry may come too late to learn the outcome
+            deadline = self._finish_by()
         finished = await self._finish_for_caller(home, decision, deadline)
         shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
         for positions, applied in zip(positions_of_parts, finished, strict=True):

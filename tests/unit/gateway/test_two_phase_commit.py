@@ -12,6 +12,7 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InDoubt, RingholdError, Unavailable
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions.coordinator import SLEEP_S_MIN, Coordinator
 from ringhold.node.gateway.transactions.plans import CONFLICTS_WITHOUT_WAITING
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.ring.hashing import partition_of
@@ -166,6 +167,24 @@ async def test_a_committed_transaction_without_its_results_is_in_doubt(monkeypat
         asked = kv_pb2.ResolveRequest(key=error.key, request_id=error.request_id, anchor=error.anchor)
         resolved = await cluster.nodes["b"].gateway.resolve(asked, cluster.deadline)
         assert (resolved.outcome, list(resolved.results)) == (kv_pb2.REQUEST_OUTCOME_APPLIED, [])
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_gateway_that_slept_after_the_decision_returns_the_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller of a local directory has slept too, and is still waiting."""
+    async with small_cluster() as cluster:
+        one, other = await accounts(cluster)
+        decide = Coordinator._decide
+
+        async def decide_and_sleep(*arguments: Any) -> Any:
+            decided = await decide(*arguments)
+            await cluster.clock.sleep(SLEEP_S_MIN + 3)
+            return decided
+
+        monkeypatch.setattr(Coordinator, "_decide", decide_and_sleep)
+        response = await transact(cluster, within_s=2, **transfer(one, other))
+        assert [each.increment.number for each in response.results] == [9, 11]
 
 
 @virtual_time
