@@ -54,18 +54,16 @@ time.clock_gettime = lambda clock: real(clock) + slept_s[0] * (clock == time.CLO
 """
 
 SLEEPING = """
-import asyncio, json, os, pathlib, signal, sys, threading, time
+import asyncio, json, os, pathlib, signal, sys, threading
 from sitecustomize import slept_s
 from ringhold import AsyncClient, Client
 
 def sleep_during_next_call():
     def wake():
-        time.sleep(0.2)
         slept_s[0] += 8 * 3600
-        time.sleep(0.7)  # the client notices the time before the node answers
-        os.kill(node, signal.SIGCONT)
+        threading.Timer(0.7, os.kill, [node, signal.SIGCONT]).start()  # the client notices the time first
     os.kill(node, signal.SIGSTOP)
-    threading.Thread(target=wake).start()
+    threading.Timer(0.2, wake).start()
 
 async def count():
     async with AsyncClient.local(sys.argv[1], timeout=60) as client:

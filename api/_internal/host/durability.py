@@ -24,8 +24,7 @@ def write_durably(path: Path, content: bytes) -> None:
 def open_for_locking(path: Path, flags: int = 0) -> int:
     """Open a file for reading and writing, and return a descriptor that has not created it.
 
-    Docker Desktop's bind mounts on macOS are reported to hide a lock on the descriptor that has created the file
-    (docker/for-mac issue 7004).
+    Docker Desktop's bind mounts on macOS are reported to hide a lock on the descriptor that has created the file.
     """
     flags |= os.O_RDWR | system.NO_FOLLOW
     if flags & os.O_CREAT:

@@ -21,8 +21,10 @@ from .locks import (
     LockFile,
     boot_id,
     is_locked,
+    is_trusted,
     network_namespace,
     pause,
+    wrong_owner,
 )
 
 DATA_LOCK_FILE = "node.lock"
@@ -104,7 +106,7 @@ def start_failure(directory: Path, summary: str) -> DirectoryError:
 
 
 class NodeHandle:
-    """One node process. Its successor has another file, address and token."""
+    """One node process. Its successor has another file, address and token. Raises OSError."""
 
     def __init__(self, directory: Path) -> None:
         self.endpoint = ""
@@ -113,6 +115,8 @@ class NodeHandle:
         self._file = LockFile(directory / NODE_FILE)
         # Not closed explicitly, because other threads may be calling `is_running`.
         weakref.finalize(self, os.close, self._file.descriptor).atexit = False
+        if not is_trusted(owner := os.fstat(self._file.descriptor).st_uid):  # it may be newer than `check_owners`
+            raise wrong_owner(NODE_FILE, owner)
 
     def is_running(self) -> bool:
         return not self._file.try_shared()

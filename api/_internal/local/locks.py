@@ -35,14 +35,11 @@ class DirectoryError(Exception):
 
 
 class LockFile:
-    """An open file that can be locked with flock. Raises OSError, also if the file belongs to another user."""
+    """An open file that can be locked with flock. Raises OSError."""
 
     def __init__(self, path: Path, flags: int = 0) -> None:
         self.descriptor = open_for_locking(path, flags)
         self._pid = os.getpid()
-        if not is_trusted(owner := os.fstat(self.descriptor).st_uid):  # it may be newer than the directory's check
-            os.close(self.descriptor)
-            raise wrong_owner(path.name, owner)
 
     def try_exclusive(self) -> bool:
         return self._try(lock_file)
