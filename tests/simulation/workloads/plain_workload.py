@@ -19,7 +19,7 @@ from ..world.simulator import Simulator
 from .workload import WorkloadClient
 
 KEYS = tuple(b"plain/%d" % number for number in range(8))
-INDEX = "plain"
+INDEX = "original"
 INDEX_VALUES = (b"", b"5", b"5.0", b"a", b"a\x00")
 
 WAVES = 4
