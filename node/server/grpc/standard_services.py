@@ -28,7 +28,7 @@ class HealthService(health_pb2_grpc.HealthServicer):
     """
 
     def __init__(self) -> None:
-        self._status: Health.ServingStatus = Health.NOT_SERVING
+        self._status: Any = Health.NOT_SERVING
         self._changed = asyncio.Event()
 
     async def set_ready(self, ready: bool) -> None:
@@ -37,7 +37,7 @@ class HealthService(health_pb2_grpc.HealthServicer):
         self._changed.set()
         self._changed.clear()
 
-    def _status_of(self, service: str) -> "Health.ServingStatus":
+    def _status_of(self, service: str) -> Any:
         return self._status if service in CHECKED_SERVICES else Health.SERVICE_UNKNOWN
 
     async def Check(self, request: Any, context: Any) -> Health:  # noqa: N802 - the name is the protocol's

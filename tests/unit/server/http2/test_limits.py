@@ -4,6 +4,7 @@ import asyncio
 import gzip
 import zlib
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import grpc
@@ -201,13 +202,17 @@ async def test_a_deadline_counts_from_the_arrival_of_its_own_call(monkeypatch):
     async with server_with() as served, http_connection(served.port) as client:
         await client.sync()
         (own,) = served.server.state.connections
+
+        async def input_ends_with(data):
+            return bytes(own._input).endswith(data)
+
         monkeypatch.setattr(own, "_will_take_turn", True)
         client.send(PING, bytes(8))
-        await poll_until(lambda: asyncio.sleep(0, len(own._input) > 0))
+        await poll_until(partial(input_ends_with, bytes(8)))
         own._received_at -= 60
         client.call(1, GET, [("grpc-timeout", "30S")])
         client.message(1, REQUEST)
-        await poll_until(lambda: asyncio.sleep(0, bytes(own._input).endswith(REQUEST)))
+        await poll_until(partial(input_ends_with, REQUEST))
         served.server.state.scheduler.wait(own._take_turn)
         assert (await client.status())[1] == OK
 
