@@ -180,3 +180,35 @@ async def test_an_index_changes_the_stored_form_of_no_other_field():
             await client.set("u/1", json.dumps(stored))
             await records.update("1", lambda user: user.model_copy(update={"groups": [1, 2]}))
             assert json.loads((await client.get("u/1")).value) == stored | {"email": email, "groups": ["admins", 1, 2]}
+
+
+@virtual_time
+async def test_an_index_is_no_reason_to_overwrite_a_newer_enum_member():
+    class State(Enum):
+        NEW = "new"
+        OTHER = "other"
+
+        @classmethod
+        def _missing_(cls, value):
+            return cls.OTHER
+
+    class Order(BaseModel):
+        __indexes__ = (Index("by_state", "state", "email"), Index("by_past", "past"))
+        state: State
+        past: list[State]
+        email: Annotated[str, AfterValidator(str.lower)]
+        count: int
+
+    async def count_one(txn):
+        txn.set("1", (await txn.get("1")).value.model_copy(update={"count": 1}))
+
+    async with client_of() as client:
+        orders = client.collection(Order, prefix="o/")
+        stored = {"state": "refunded", "past": ["new", "paid"], "email": "Ann", "count": 0}
+        for write in (
+            lambda: orders.update("1", lambda order: order.model_copy(update={"count": 1})),
+            lambda: orders.transaction(count_one),
+        ):
+            await client.set("o/1", json.dumps(stored))
+            await write()
+            assert json.loads((await client.get("o/1")).value) == stored | {"email": "ann", "count": 1}

@@ -37,6 +37,15 @@ def rough_forms(scalar: Any) -> list[Hashable]:
     return [each for each in (*_readings(scalar), _value(scalar), letters or None) if each is not None]
 
 
+def is_respelling(stored: Any, loaded: Any) -> bool:
+    """Whether a model has only converted or normalized a scalar, and has not replaced it with a fallback.
+
+    >>> is_respelling(" Ann", "ann"), is_respelling("5", Raw(b"5")), is_respelling("refunded", "other")
+    (True, True, False)
+    """
+    return not set(rough_forms(stored)).isdisjoint(rough_forms(loaded))
+
+
 def in_type_of(stored: Any, written: Any) -> Any:
     """Returns the stored digits in the JSON type of `written`, which is what `stored` was read as.
 

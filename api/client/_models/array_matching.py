@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
+from msgspec import Raw
 from msgspec.json import encode
 
 from ..._internal.documents.precision import is_read_as, rough_forms
@@ -17,6 +18,8 @@ PAIRS_MAX = 100_000
 
 TRIALS_MAX = 200
 """Limits how often a record is loaded to find the skipped elements of one array. Similarity decides the rest."""
+
+OWN_IDS = ("id", "_id")
 
 
 def stored_positions(stored: list[Any], loaded: list[Any], is_skipped: Callable[[set[int]], bool]) -> dict[int, int]:
@@ -47,13 +50,19 @@ def _skipped_positions(stored: list[Any], loaded: list[Any], is_skipped: Callabl
 def earlier_positions(before: list[Any], after: list[Any]) -> dict[int, int]:
     """Maps the positions in an edited array to the earlier ones. New elements have none.
 
-    An element that equals no earlier one is an edit of one that stood behind the same unchanged element, or else of
-    the one in its own place.
+    An element that equals no earlier one is an edit of the one with the same identifier, or of one that stood behind
+    the same unchanged element, or else of the one in its own place.
 
     >>> earlier_positions(["a", "b", "c"], ["b", "new", "C"])
     {0: 1, 2: 2}
     """
     positions = _equal_positions(list(map(encode, before)), list(map(encode, after)))
+    if (name := _identifying_field(before, after)) is not None:
+        sources = {encode(each[name]): source for source, each in enumerate(before)}
+        identifiers = enumerate(encode(each[name]) for each in after)
+        positions = {target: sources[each] for target, each in identifiers if each in sources}
+        if name in OWN_IDS:  # an element with another id is a new one, unless nothing else in it has changed
+            return positions | _renumbered(before, after, name, positions)
     old_gaps = _gaps(len(before), {each: each for each in positions.values()})
     for anchor, gap in _gaps(len(after), positions).items():
         old_gap = old_gaps.get(anchor, [])
@@ -63,6 +72,32 @@ def earlier_positions(before: list[Any], after: list[Any]) -> dict[int, int]:
             positions.update(_paired(before, old_gap, after, gap))
     left = set(range(len(before))).difference(positions.values())
     return positions | {each: each for each in range(len(after)) if each not in positions and each in left}
+
+
+def _renumbered(before: list[Any], after: list[Any], name: str, known: Mapping[int, int]) -> dict[int, int]:
+    """Returns the positions at which only the field `name` has changed."""
+    free = set(range(min(len(before), len(after)))).difference(known, known.values())
+    return {each: each for each in free if before[each] | {name: None} == after[each] | {name: None}}
+
+
+def _identifying_field(before: list[Any], after: list[Any]) -> str | None:
+    """Returns the id of the objects in an array, or else the first text or reference that tells them all apart.
+
+    Other numbers identify nothing, because an edit often gives an object the amount or the rank of another one.
+
+    >>> _identifying_field([{"rank": Raw(b"1"), "unit": "kg", "sku": "a"}], [{"unit": "kg", "sku": c} for c in "ab"])
+    'sku'
+    """
+    elements = [*before, *after]
+    if not before or not all(isinstance(each, dict) for each in elements):
+        return None
+    for name in (*OWN_IDS, *before[0]):
+        kinds = (str, Raw) if name in OWN_IDS or name.endswith(("_id", "Id")) else (str,)
+        if all(isinstance(each.get(name), kinds) for each in elements) and all(
+            len({encode(each[name]) for each in array}) == len(array) for array in (before, after)
+        ):
+            return name
+    return None
 
 
 def _equal_positions(before: list[bytes], after: list[bytes]) -> dict[int, int]:

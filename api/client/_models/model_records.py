@@ -4,7 +4,6 @@ Three documents are compared: the stored one, what the model writes for the obje
 writes for the new one. What only the first has is unknown to the model. See docs/guide/schema-migrations.md.
 """
 
-from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -12,7 +11,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ..._internal.documents.precision import in_type_of, is_read_as
+from ..._internal.documents.precision import in_type_of, is_read_as, is_respelling
 from .array_matching import earlier_positions, similar_positions, stored_positions
 from .model_objects import fields_of, is_same, members
 from .models import ModelField, is_model, is_root_model, model_fields, parsed, unchecked_json
@@ -90,24 +89,33 @@ class LoadedRecord:
 
         The model may read it with a loss, as a float does with digits, or an enum with a member of a newer version.
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
+        No index is a reason to overwrite a value with its fallback.
         """
         overlay = Overlay(find_stored=self._stored_positions, spares=lambda path: True)
         spared = self._text(value, overlay)
         if not overlay.spared or spared == (result := self.rewritten(value)):
             return spared
-        entries, meant = index_entries(result), self._as_read(result)
+        meant = self._as_read(result)
+
+        def is_read_as_meant(text: bytes) -> bool:
+            """A validator that upgrades old records may misread a mix of old and new fields."""
+            return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
+
+        respelled = self._text(value, Overlay(find_stored=self._stored_positions, keeps_replaced=True))
+        if keeps_replaced := respelled == result or is_read_as_meant(respelled):
+            result = respelled
+        entries = index_entries(result)
 
         def is_faithful(text: bytes) -> bool:
-            if index_entries(text) != entries:
-                return False  # queries and unique indexes must see the value that the application has written
-            # A validator that upgrades old records may misread a mix of old and new fields.
-            return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
+            """Queries and unique indexes must see the value that the application has written."""
+            return index_entries(text) == entries and is_read_as_meant(text)
 
         if is_faithful(spared):
             return spared
         harmless: set[FieldPath] = set()
         for path in sorted(overlay.spared):
-            trial = Overlay(find_stored=self._stored_positions, spares={*harmless, path}.__contains__)
+            spares = {*harmless, path}.__contains__
+            trial = Overlay(find_stored=self._stored_positions, spares=spares, keeps_replaced=keeps_replaced)
             if is_faithful(text := self._text(value, trial)):
                 harmless.add(path)
                 result = text
@@ -128,18 +136,30 @@ class LoadedRecord:
         if self._as_read(msgspec.json.encode(document)) == expected:
             return
         fields = [(parent, name, parent.pop(name)) for parent, name in overlay.unknown]
-        elements = [(array, position, array.pop(position)) for array, position in reversed(overlay.skipped)]
+        arrays = {id(array): array for array, _ in overlay.skipped}
+        complete = {key: list(array) for key, array in arrays.items()}
+        elements = [(id(array), position) for array, position in overlay.skipped]
+
+        def leave_out(places: Container[tuple[int, int]]) -> None:
+            for key, array in arrays.items():
+                array[:] = [each for position, each in enumerate(complete[key]) if (key, position) not in places]
+
+        absent = set(elements)
+        leave_out(absent)
         without = self._as_read(msgspec.json.encode(document))
         for parent, name, member in fields:
             parent[name] = member
             if self._as_read(msgspec.json.encode(document)) != without:
                 del parent[name]
-        dropped: Counter[int] = Counter()
-        for array, position, element in reversed(elements):
-            array.insert(position - dropped[id(array)], element)
-            if self._as_read(msgspec.json.encode(document)) != without:
-                del array[position - dropped[id(array)]]
-                dropped[id(array)] += 1
+        groups = [elements] if elements else []
+        while groups:  # by halves, because each trial loads the whole record
+            group = groups.pop()
+            leave_out(absent.difference(group))
+            if self._as_read(msgspec.json.encode(document)) == without:
+                absent.difference_update(group)
+            elif half := len(group) // 2:
+                groups += [group[half:], group[:half]]
+        leave_out(absent)
 
     def _stored_positions(self, array: list[Any], loaded: list[Any]) -> dict[int, int]:
         if id(array) not in self._positions_by_array:
@@ -168,7 +188,7 @@ class Overlay:
     """Merges the three documents of a write, and notes what it takes over from the stored one.
 
     In the fields that it `spares`, an unchanged value stays as it is stored. Elsewhere, only rounded numbers and times
-    are restored.
+    are restored, and with `keeps_replaced` also the values for which the model has read a fallback.
     """
 
     def __init__(
@@ -177,10 +197,12 @@ class Overlay:
         find_stored: Callable[[list[Any], list[Any]], dict[int, int]],
         restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
         spares: Callable[[FieldPath], bool] = lambda path: False,
+        keeps_replaced: bool = False,
     ) -> None:
         self._find_stored = find_stored
         self._restore = restore
         self._spares = spares
+        self._keeps_replaced = keeps_replaced
         self.unknown: list[tuple[dict[str, Any], str]] = []
         """The unknown fields, each with the merged object that it is in."""
         self.skipped: list[tuple[list[Any], int]] = []
@@ -200,6 +222,9 @@ class Overlay:
             return stored
         if kinds == {list}:
             return self._array(stored, old, new)
+        may_be_fallback = self._keeps_replaced and is_unchanged and isinstance(stored, str | msgspec.Raw)
+        if may_be_fallback and is_same(old.value, new.value) and not is_respelling(stored, old.document):
+            return stored
         is_rounded = is_unchanged and is_read_as(stored, old.document)
         return self._restore(stored, new.document) if is_rounded else new.document
 

@@ -273,6 +273,43 @@ def test_unknown_fields_follow_the_elements_of_a_list(items, colours):
     assert ([each.get("colour") for each in result["items"]], result["place"]["z"]) == (colours, 1)
 
 
+@pytest.mark.parametrize(
+    ("name", "spell"), [("id", int), ("product_id", int), ("sku", str)], ids=["id", "reference", "text"]
+)
+@pytest.mark.parametrize(
+    ("lines", "notes"),
+    [
+        ([(9, 3), (1, 1), (2, 2)], [3, 1, 2]),
+        ([(1, 3), (2, 2), (3, 1)], [3, 2, 1]),
+        ([(7, 2), (8, 3), (9, 4)], [2, 3, None]),
+        ([(1, 1), (2, 7), (3, 3)], [1, 2, 3]),
+    ],
+)
+def test_unknown_fields_follow_an_element_that_is_changed_and_moved(name, spell, lines, notes):
+    line = make_dataclass("Line", [("rank", int), (name, spell)])
+    model = dataclass_holding(list[line])
+    stored = json.dumps({"it": [{"rank": each, name: spell(each), "note": each} for each in (1, 2, 3)]}).encode()
+    result = ModelWriter(model, "refuse").encode_over(stored, model([line(rank, spell(it)) for rank, it in lines]))
+    assert [each.get("note") for each in json.loads(result)["it"]] == notes
+
+
+def test_an_element_with_another_id_gets_no_unknown_fields():
+    address = make_dataclass("Address", [("id", int), ("city", str)])
+    model = dataclass_holding(list[address])
+    stored = b'{"it": [{"id": 1, "city": "Rome", "verified": true}]}'
+    result = ModelWriter(model, "refuse").encode_over(stored, model([address(2, "Oslo")]))
+    assert json.loads(result) == {"it": [{"id": 2, "city": "Oslo"}]}
+
+
+def test_a_set_with_many_duplicates_is_not_loaded_once_for_each():
+    loads = count()
+    model = holding(Annotated[set[int], AfterValidator(lambda numbers: (next(loads), numbers)[1])])
+    stored = json.dumps({"it": [*range(100)] * 2}).encode()
+    result = ModelWriter(model, "refuse").encode_over(stored, model(it={*range(1, 100)}))
+    assert json.loads(result) == {"it": [*range(1, 100)] * 2}
+    assert next(loads) < 100
+
+
 def test_unknown_fields_follow_elements_that_a_validator_sorts():
     """Their positions in the record are not those in the object."""
     model = holding(Annotated[list[Point], AfterValidator(lambda points: sorted(points, key=lambda each: each.x))])
