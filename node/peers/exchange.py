@@ -24,6 +24,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
+from ..runtime.batching import coalesce
 from ..runtime.supervisor import Supervisor
 from .links import Carrier, FrameNumbers, Links
 from .send_queues import FrameBudget, SendQueue, SendQueues
@@ -117,6 +118,11 @@ class RequestQueue(SendQueue[Frame]):
         """Requests of the peer that wait until it has accepted earlier replies, and their deadlines."""
         self.on_room: Callable[[], object] | None = None
         """To call after the next frame was taken."""
+
+    @property
+    def expects_more(self) -> bool:
+        """Whether more messages are likely to follow those that wait, so that it pays to wait for them."""
+        return (len(self.pending) > 1 or len(self.replies) > 1) and self.unsent() > 0
 
     def unsent(self) -> int:
         return len(self.requests) + len(self.reads) + len(self.replies)
@@ -236,8 +242,21 @@ class Exchange:
             queue.notify()
             return
         if not self._due:
-            asyncio.get_running_loop().call_soon(self.flush)
+            asyncio.get_running_loop().call_soon(self._flush_or_collect)
         self._due[queue] = None
+
+    def _flush_or_collect(self) -> None:
+        if any(queue.expects_more for queue in self._due):
+            self._supervisor.spawn("frames to peers", self._collect())
+        else:
+            self.flush()
+
+    async def _collect(self) -> None:
+        """Wait for further messages, once for all peers. A server reads concurrent calls over several iterations."""
+        try:
+            await coalesce(lambda: sum([queue.unsent() for queue in self._due]))
+        finally:
+            self.flush()
 
     def flush(self) -> None:
         """Send a frame to each peer with new messages. What a connection can't take now is left to its queue's task."""

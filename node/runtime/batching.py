@@ -8,8 +8,8 @@ them, and take microseconds if there are none. A timer would delay a single oper
 import asyncio
 from collections.abc import Callable
 
-IDLE_ITERATIONS = 8
-"""The wait ends after this many iterations without a new operation. Measured from 2 to 32; above 8 there is no gain."""
+IDLE_ITERATIONS = 2
+"""The wait ends after this many iterations without a new operation. With 8, frames are hardly larger."""
 
 ITERATIONS_MAX = 32
 """The longest wait, in iterations of the event loop."""

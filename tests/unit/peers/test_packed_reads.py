@@ -136,3 +136,18 @@ async def test_packed_rows_answer_only_packed_reads() -> None:
         peers.answer(session, Reply(packed_rows=rows))
         with pytest.raises(RequestLost):
             await asked
+
+
+@virtual_time
+async def test_reads_of_consecutive_iterations_share_a_frame() -> None:
+    """A server hands over the calls of a busy connection in portions."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        reads = []
+        for _ in range(5):
+            reads += peers.read(b"a"), peers.read(b"b")
+            await asyncio.sleep(0)
+        await run_ready_tasks()
+        assert [len(frame.reads.keys) for frame in session.sent] == [10]
+        await loop_back(peers, session)
+        assert all(read.done() for read in reads)
