@@ -8,7 +8,7 @@ const includeDirs = [fileURLToPath(new URL("../../api/proto", import.meta.url))]
 const { api, ringhold } = grpc.loadPackageDefinition(loadSync(FILES, { includeDirs, longs: String, defaults: true }));
 
 /** Clients of both services on one channel. Takes a DNS name with a port, or IPv4 addresses separated by commas. */
-export function connect(endpoints, serviceConfig) {
+export function connect(endpoints, serviceConfig, options = {}) {
   const target = endpoints.includes(",") ? `ipv4:${endpoints}` : `dns:///${endpoints}`;
   const credentials = grpc.credentials.createInsecure();
   const channel = new grpc.Channel(target, credentials, {
@@ -17,6 +17,7 @@ export function connect(endpoints, serviceConfig) {
     "grpc.keepalive_time_ms": 10_000,
     "grpc.keepalive_timeout_ms": 3_000,
     "grpc.enable_http_proxy": 0,
+    ...options,
   });
   const store = new api.DistributedStorageEngine(target, credentials, { channelOverride: channel });
   const kv = new ringhold.v1.KV(target, credentials, { channelOverride: channel });
