@@ -189,6 +189,8 @@ class ExportFile:
         self._partial_path = path.with_name(path.name + PARTIAL_SUFFIX)
         mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
         self._open = lambda name, flags: os.open(name, flags | system.NO_FOLLOW, mode | 0o600)
+        # The locked descriptor must not have created the file: see `open_for_locking`.
+        open(self._partial_path, "ab", opener=self._open).close()
         self._file = open(self._partial_path, "a+b", opener=self._open)  # noqa: SIM115 (see `close`)
         try:
             system.lock_file(self._file.fileno())
