@@ -8,6 +8,7 @@ import signal
 import struct
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -173,6 +174,24 @@ def test_a_mount_of_another_user_opens_and_stays_readable_when_it_is_full(tmp_pa
 
 
 @needs_root
+def test_a_subdirectory_of_a_mount_may_belong_to_the_owner_of_the_mount(tmp_path: Path) -> None:
+    """A project with an empty `data` directory is mounted into a container that runs as root."""
+    with small_disk(tmp_path / "project", "1m") as project:
+        data = project / "data"
+        data.mkdir()
+        for path in (project, data):
+            os.chown(path, OTHER_USER, OTHER_USER)
+        check_owners(data)
+        (data / "local.lock").touch()
+        os.chown(data / "local.lock", OTHER_USER, OTHER_USER)
+        with pytest.raises(PermissionError, match=r"local\.lock belongs to another user"):
+            check_owners(data)
+        os.chown(data, OTHER_USER - 1, OTHER_USER)
+        with pytest.raises(PermissionError, match="it belongs to another user"):
+            check_owners(data)
+
+
+@needs_root
 def test_an_own_database_in_a_directory_of_another_user_is_accepted(tmp_path: Path) -> None:
     """Earlier releases have created such directories. Unrelated files may have any owner."""
     (tmp_path / "engine").mkdir()
@@ -209,6 +228,22 @@ with Client.local(sys.argv[1], timeout=60) as client:
     print(client.increment("n"), [name for name in names if LockFile(pathlib.Path(sys.argv[1], name)).try_exclusive()])
 """
     assert output_of(program, tmp_path / "data") == "1 []\n"
+
+
+@pytest.mark.long
+def test_a_second_export_is_refused_if_such_locks_are_hidden(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both would append to one file."""
+    customize_python(tmp_path, HIDDEN_CREATOR_LOCKS, monkeypatch)
+    program = """
+import pathlib, sys
+from ringhold.api.bulk.exporting import BulkError, ExportFile
+
+try:
+    exports = [ExportFile(path=pathlib.Path(sys.argv[1]), encoding=None, checkpoint=None) for _ in range(2)]
+except BulkError as error:
+    print(error)
+"""
+    assert "another export is writing" in output_of(program, tmp_path / "all.csv")
 
 
 @pytest.mark.long
@@ -254,6 +289,17 @@ def test_the_node_of_dropped_clients_stops_after_a_grace_period(
     assert (kept.increment("n"), nodes_of(tmp_path)) == (2, nodes)
     del kept
     wait_until_stopped(tmp_path)
+
+
+def test_the_grace_period_calls_no_mock_of_sleep(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An application's test may patch `time.sleep`, drop a client, and then count the calls."""
+    monkeypatch.setattr(directories, "GRACE_PERIOD_S", 0.05)
+    directory = directories.OpenDirectory(tmp_path)
+    directory.note_dropped_lease()
+    sleepers = set()
+    monkeypatch.setattr(time, "sleep", lambda _: sleepers.add(threading.get_ident()))
+    directory._close_after_grace_period()
+    assert threading.get_ident() not in sleepers
 
 
 @pytest.mark.long

@@ -5,7 +5,6 @@ import asyncio
 import atexit
 import os
 import threading
-import time
 import weakref
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -115,7 +114,7 @@ class OpenDirectory:
 
     def _close_after_grace_period(self) -> None:
         while (left_s := self._dropped_at + GRACE_PERIOD_S - now_s()) > 0:
-            time.sleep(left_s)
+            threading.Event().wait(left_s)  # the application's tests may have patched `time.sleep`
         with self.mutex:
             self._has_timer = False
             if not list(self.leases):  # `len` may still count a lease that is being collected
@@ -221,8 +220,8 @@ class DirectoryLease:
 def check_owners(path: Path) -> None:
     """Raises PermissionError if another user could read the data, or would be locked out of their own."""
     owner = path.stat().st_uid
-    # The directory of a volume or a bind mount often belongs to a user of the host. Its files then decide.
-    if not (is_trusted(owner) or os.path.ismount(path) or os.path.isdir(path / ENGINE_FOLDER)):
+    # A volume or a bind mount and its subdirectories often belong to a user of the host. The files then decide.
+    if not (is_trusted(owner) or os.path.isdir(path / ENGINE_FOLDER) or owner == mount_point_of(path).stat().st_uid):
         raise wrong_owner("it", owner)
     for name in (*DATABASE_FILES, f"{TOKEN_FILE}.new"):  # the token is written to that file first
         with suppress(FileNotFoundError):
@@ -230,6 +229,11 @@ def check_owners(path: Path) -> None:
             is_locked_out = owner != os.geteuid() and not os.access(path / name, os.R_OK | os.W_OK, effective_ids=True)
             if not is_trusted(owner) or is_locked_out:
                 raise wrong_owner(name, owner)
+
+
+def mount_point_of(path: Path) -> Path:
+    """The root of the file system that contains the absolute path."""
+    return next(filter(os.path.ismount, (path, *path.parents)))
 
 
 def has_data(path: Path) -> bool:
