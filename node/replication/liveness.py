@@ -2,10 +2,10 @@
 
 import random
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import cache
 
 from ...gossip.alignment import aligned_pause_s
 from ...ring.topology import SYSTEM_GROUP, Topology
-from ..raft.configuration import is_quorum
 from ..raft.replica import Replica
 from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from ..runtime.clock import Clock
@@ -124,25 +124,30 @@ class Liveness:
         return self._rounds_without_peers >= ISOLATED_ROUNDS * self._support.timeout_factor
 
     def reaches_quorum(self, now: float) -> bool:
-        """Whether this node and the peers that it hears are a quorum of at least one partition."""
+        """Whether this node and the peers that it hears are a quorum of at least one partition.
+
+        A node that is cut off checks every partition in each round, so the work for one must stay small.
+        """
         topology = self.topology
         if topology is None:
             return True
         has_contact = self.has_contact(now)  # without it, the silence of a resting link is a failure too
+        moving = dict(topology.moving)
 
+        @cache
         def is_up(node: str) -> bool:
             if node == self._node_id or self._hears(node, now):
                 return True
             return has_contact and self._transport.is_resting(node)
 
+        def has_majority(nodes: Sequence[str]) -> bool:
+            return 2 * sum(map(is_up, nodes)) > len(nodes)
+
         def has_quorum(group: int) -> bool:
             replica = self._replicas.get(group)
             if replica is not None and replica.configuration.voters:
                 return replica.configuration.has_quorum(is_up)
-            if is_quorum(is_up, topology.targets_of(group)):
-                return True
-            holders = dict(topology.moving).get(group)
-            return holders is not None and is_quorum(is_up, holders)
+            return has_majority(topology.targets_of(group)) or has_majority(moving.get(group, ()))
 
         return any(has_quorum(group) for group in topology.groups if group != SYSTEM_GROUP)
 

@@ -1,6 +1,8 @@
 """When a node reports that it is ready."""
 
 import asyncio
+from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
@@ -80,6 +82,31 @@ def test_a_zone_that_loses_the_other_two_is_not_ready() -> None:
         assert all(each.node.reason_not_caught_up() for each in zone)
 
     run(scenario, 6)
+
+
+def test_a_node_without_a_quorum_reads_the_moves_once_per_round() -> None:
+    """Once per partition, a round would take longer than its interval when 1,024 partitions move."""
+    reads = 0
+
+    class CountedMoves(tuple):
+        def __iter__(self) -> Iterator[object]:
+            nonlocal reads
+            reads += 1
+            return super().__iter__()
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        isolated, *others = cluster.machines
+        cluster.separate([isolated], others)
+        await cluster.wait_until(lambda: not is_serving(isolated))
+        liveness, targets = isolated.node.replication.liveness, tuple(sorted(each.node_id for each in others))
+        moving = CountedMoves((group, targets) for group in range(1, 65))
+        liveness.topology = replace(cluster.topology, partitions=64, targets=(targets,) * 64, moving=moving)
+        before = reads
+        assert not liveness.reaches_quorum(isolated.clock.now())
+        assert reads == before + 1
+
+    run(scenario, 3)
 
 
 @pytest.mark.parametrize("fault", ["dead leader", "paused node", "one broken link"])
