@@ -51,9 +51,10 @@ from .peers.bandwidth import serve_padding
 from .peers.dial_log import DialLog
 from .peers.exchange import RequestServer
 from .peers.incarnations import Incarnations
-from .peers.links import LinkChanged, LinkState
+from .peers.links import LinkChanged
 from .peers.sessions import peer_sessions
 from .peers.transport import Transport
+from .raft.support import LinkState
 from .rebalance.link_trial import LinkTrial
 from .rebalance.rebalancing import Rebalancing
 from .rebalance.snapshot_advice import SnapshotAdvisor
