@@ -7,6 +7,7 @@ import pytest
 
 from ringhold import ChangeRefused, Client, Index, InvalidRequest
 from ringhold.api._internal.indexes.time_zones import TimeZone
+from ringhold.node.cli.doctor.cluster import check_index_rules
 
 pytestmark = pytest.mark.long
 
@@ -78,6 +79,8 @@ def test_a_program_starts_after_an_update_of_the_database(client):
     assert not client.query({"at": DAY}, prefix="updated/", order_by=field)
     with pytest.raises(ChangeRefused, match="other transitions"):
         sales.delete_matches("zoned.model", datetime(2012, 2, 1, tzinfo=UTC))
+    (finding,) = [each for each in check_index_rules(client) if name in each.message]
+    assert "--field" in finding.advice
     assert len(sales.rebuild_indexes()) == 1
     sales.ensure_indexes()
     client.drop_index(name)

@@ -6,7 +6,7 @@ import re
 import shlex
 import warnings
 from collections import Counter
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass, make_dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from functools import partial
@@ -18,6 +18,9 @@ from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, RingholdError, Set
+from ringhold.api._internal.indexes.time_zones import TimeZone
+from ringhold.api.client._core.declared_indexes import outdated_text
+from ringhold.node.admin.health_advice import HEALTH_ADVICE
 from ringhold.node.gateway.queries.execution import sort_warnings
 
 pytestmark = pytest.mark.long
@@ -252,9 +255,183 @@ async def test_the_advised_call_repairs_a_missing_or_outdated_index(existing, ca
         (message,) = await complaints_of(partial(call, client))
         assert cause in message
         await follow_in_python(message, client)
-        # A client gives some warnings only once.
-        async with AsyncClient(client._sender.core.endpoints, config=ClientConfig(direct=False)) as restarted:
-            assert not await complaints_of(partial(call, restarted))
+        async with restarted(client) as after:
+            assert not await complaints_of(partial(call, after))
+
+
+def restarted(client):
+    """A client gives some warnings only once."""
+    return AsyncClient(client._sender.core.endpoints, config=ClientConfig(direct=False, diagnostics=True))
+
+
+async def check_remedy(client, call, advice, remedy):
+    async with restarted(client) as before:
+        messages = await complaints_of(partial(call, before))
+    assert any(advice in each for each in messages), messages
+    await remedy()
+    async with restarted(client) as after:
+        assert not await complaints_of(partial(call, after))
+
+
+ZONE = "Europe/Moscow"
+ZONED = f"at:datetime:zone={ZONE}"
+
+
+def in_outdated_zone():
+    """The field `ZONED`, as a machine with an older database declares it."""
+    history = TimeZone.parse(ZONE).history
+    earlier = replace(history, moments_s=(*history.moments_s[:-1], history.moments_s[-1] + 60))
+    return f"{ZONED}~{earlier.encode()}"
+
+
+def sales(client, *indexes):
+    model = make_dataclass("Sale", [("shop", str), ("at", datetime)], namespace={"__indexes__": indexes})
+    return client.collection(model, prefix="s/")
+
+
+@pytest.mark.parametrize(
+    ("existing", "cause"),
+    [
+        ({"fields": ["shop:caseless", ZONED]}, "more :caseless fields"),
+        ({"fields": ["shop", ZONED], "filter": {"shop": "a"}}, "another filter"),
+        ({"fields": ['shop:default="a"', ZONED]}, "default or former names"),
+        ({"fields": ["shop", in_outdated_zone()]}, "other transitions"),
+    ],
+)
+@virtual_time
+async def test_the_advised_rebuild_lets_a_collection_delete(existing, cause):
+    """Another program has rebuilt the index since the collection has checked it."""
+    async with client_of() as client:
+        items = sales(client, Index("by_shop", "shop", "at", zone=ZONE))
+        await items.ensure_indexes()
+        await client.rebuild_index("by_shop", **existing)
+        (message,) = await complaints_of(partial(items.delete_matches, "by_shop", "a"))
+        assert cause in message
+        assert "First call rebuild_indexes()" in message
+        await items.rebuild_indexes()
+        assert not await complaints_of(partial(items.delete_matches, "by_shop", "a"))
+
+
+@virtual_time
+async def test_the_advised_rebuild_updates_a_zone():
+    def items(client):
+        return sales(client, Index("by_time", "at", zone=ZONE))
+
+    async with client_of() as client:
+        await client.create_index("by_time", prefix="s/", fields=[in_outdated_zone()])
+        await check_remedy(client, lambda it: items(it).ensure_indexes(), "rebuild_", items(client).rebuild_indexes)
+        await client.rebuild_index("by_time", fields=[in_outdated_zone()])
+        await check_remedy(
+            client,
+            lambda it: it.create_index("by_time", prefix="s/", fields=[ZONED]),
+            "rebuild it, and give its fields",
+            partial(client.rebuild_index, "by_time", fields=[ZONED]),
+        )
+
+
+@pytest.mark.parametrize(
+    ("existing", "again"),
+    [
+        ({"fields": ["a"], "rules": 1}, {}),
+        ({"fields": ["a.0"], "rules": 2}, {}),
+        ({"fields": [in_outdated_zone()]}, {"fields": [ZONED]}),
+    ],
+)
+@virtual_time
+async def test_the_advised_rebuild_ends_the_notes_of_doctor_and_index_list(existing, again):
+    async with client_of() as client:
+        await complaints_of(partial(client.create_index, "i", **existing))
+        (index,) = await client.list_indexes()
+        assert outdated_text(index)
+        assert ("give its fields" in outdated_text(index)) == bool(again)
+        assert bool(outdated_text(await client.rebuild_index("i"))) == bool(again)
+        assert not outdated_text(await client.rebuild_index("i", **again))
+
+
+@virtual_time
+async def test_the_advised_index_orders_times():
+    async with client_of() as client:
+        await client.set("s/1", '{"shop": "a", "at": "2026-01-01T08:00:00Z"}')
+        await client.create_index("as_text", prefix="s/", fields=["shop", "at"])
+        await check_remedy(
+            client,
+            lambda it: listed(sales(it).query({"shop": "a"}, order_by="at")),
+            "index it as at:datetime",
+            partial(client.create_index, "as_time", prefix="s/", fields=["shop", "at:datetime"]),
+        )
+        await drop_indexes(client)
+        await client.set("s/2", '{"shop": "a", "at": "2026-01-01T09:00:00"}')
+        (message,) = await complaints_of(partial(listed, sales(client).query(order_by="at")))
+        assert "give the model an Index with `zone`" in message
+        zoned = sales(client, Index("by_time", "at", zone=ZONE))
+        await zoned.ensure_indexes()
+        assert not await complaints_of(partial(listed, zoned.query(order_by="at")))
+
+
+@pytest.mark.parametrize(
+    ("call", "advice", "created"),
+    [
+        (lambda it: listed(it.find("by_x", 1)), "create_index() with fields=['x']", {"name": "by_x", "fields": ["x"]}),
+        (lambda it: listed(it.find("i", 1, where={"y": 2})), "an index on the field", {"name": "y", "fields": ["y"]}),
+    ],
+)
+@virtual_time
+async def test_the_index_that_a_sample_suggests_ends_the_warning(call, advice, created):
+    async with client_of() as client:
+        await client.set("1", '{"x": 1, "y": 2, "z": 1}')
+        await client.create_index("i", fields=["z"])
+        await check_remedy(client, call, advice, partial(client.create_index, **created))
+
+
+@virtual_time
+async def test_a_dropped_index_can_be_created_with_a_descending_field():
+    async with client_of() as client:
+        await client.set("1", '{"x": 1, "y": 2}')
+        await client.create_index("i", fields=["x", "-y"], rules=2)
+        drop = partial(client.drop_index, "i")
+        await check_remedy(client, lambda it: it.create_index("i", fields=["x", "-y"]), "drop this one first", drop)
+
+
+@pytest.mark.parametrize(("reason", "build"), [("INDEX_FAILED", "create"), ("INDEX_REBUILD_FAILED", "rebuild")])
+@virtual_time
+async def test_the_advice_for_a_failed_build_restores_health(reason, build):
+    async def problems():
+        return [each.reason for each in (await client.admin.status()).problems if "INDEX" in each.reason]
+
+    async with client_of() as client:
+        await client.set("bad", '{"a": {}, "b": 1}')
+        if build == "rebuild":
+            await client.create_index("i", fields=["b"])
+        call = partial(getattr(client, f"{build}_index"), "i", fields=["a"])
+        assert await complaints_of(call)
+        assert await problems() == [reason]
+        assert re.match(rf"Correct the records .* and {build} .*again", HEALTH_ADVICE[reason])
+        await client.set("bad", '{"a": 1}')
+        await call()
+        assert await problems() == []
+
+
+@pytest.mark.parametrize(
+    ("wanted", "options", "fields"),
+    [
+        ({"b": 1}, {"allow_scan": True}, ["b"]),
+        ({"c": 0, "b": 1}, {}, ["c", "b"]),
+        ({"c": 0}, {"order_by": "b", "limit": 1}, ["c", "b"]),
+        ({"b": {"$gte": 0}}, {"order_by": "-b", "limit": 1, "allow_scan": True}, ["b"]),
+    ],
+)
+@virtual_time
+async def test_the_advised_index_lets_a_transaction_examine_less(wanted, options, fields):
+    async with client_of() as client:
+        await client.with_codec("json").batch([Set(str(n), {"b": n, "c": 0}) for n in range(8)])
+        await client.create_index("by_c", fields=["c"])
+        with replaced("EXAMINED_MAX", 5):
+            await check_remedy(
+                client,
+                lambda it: it.transaction(lambda txn: listed(txn.query(wanted, **options))),
+                "provides the order" if "order_by" in options else "an index that narrows the filter",
+                partial(client.create_index, "advised", fields=fields),
+            )
 
 
 FIELDS = {"name": str, "note": str | None, "tags": list[str], "total": Decimal, "seen": datetime}

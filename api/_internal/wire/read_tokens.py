@@ -92,7 +92,8 @@ def examines_too_much(reason: Reason) -> InvalidRequest:
         reason,
         f"the queries of a transaction examine at most {EXAMINED_MAX:,} records or index entries, and "
         f"{EXAMINED_BYTES_MAX // MIB} MiB: give a limit or a longer prefix, or declare an index that narrows the "
-        "filter. Within a shard, begin the index with the shard key, and name that key in the filter",
+        "filter. With an order, a limit helps only if the index also provides the order. Within a shard, begin the "
+        "index with the shard key, and name that key in the filter",
         {"limit": str(EXAMINED_MAX)},
     )
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 
+from ....api._internal.indexes.time_zones import changed_zones
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
@@ -116,6 +117,8 @@ def check_index_rules(client: Client) -> Iterator[Finding]:
     for index in indexes:
         if text := outdated_text(index):
             advice = "Run `ringhold index rebuild NAME`, which needs feature level 3. The index serves meanwhile."
+            if changed_zones((index.filter or "", *index.fields)):  # a plain rebuild keeps the stored transitions
+                advice = "Run `ringhold index rebuild NAME` with its `--field` and `--filter` options, zones by name."
             # The index answers as it always has, so a mere upgrade must not change the exit code.
             yield Finding("ok", "indexes", f"{format_key(index.name.encode())} {text}", advice)
 
