@@ -116,6 +116,19 @@ async def test_not_null_reads_only_the_index_until_a_match_has_no_entry(fields, 
         assert await query().count() == len(await keys_of(query())) == 9
 
 
+@pytest.mark.parametrize("mixed", ['[{"b": 3}, 4]', '[{"b": []}, {"b": 3}]', '{"b": [NaN, 3]}'])
+@virtual_time
+async def test_not_null_sorts_an_array_by_the_elements_that_have_a_value(mixed):
+    async with client_of() as client:
+        await store(client, {str(number): {"a": {"b": number}} for number in (0, 1, 2, 4)})
+        await client.set("3", f'{{"a": {mixed}}}')
+        query = partial(client.query, {"a.b": {"$ne": None}}, order_by="a.b")
+        expected = [b"0", b"1", b"2", b"3", b"4"]
+        assert await keys_of(query(allow_scan=True)) == expected
+        await client.create_index("by_b", fields=["a.b"])
+        assert await by_pages(query, 2) == (expected, expected)
+
+
 @virtual_time
 async def test_a_gap_between_two_pages_of_not_null_fails_no_query():
     async with client_of() as client:

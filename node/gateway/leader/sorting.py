@@ -22,7 +22,8 @@ from ...statemachine.cost import Cost
 from ...statemachine.encoding import value_in_row
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after, make_pair
-from ..queries.planning.field_bounds import Scope, Values, values_of
+from ..queries.planning.field_bounds import ANY_VALUE, Scope, Values, values_of
+from ..queries.planning.index_choice import excludes_null
 from .absent_fields import AbsentFields
 
 SORT_WORK_MAX = 128 * MIB
@@ -175,4 +176,6 @@ class SortedPage:
             allowed.append(values)
             if not values.are_points:
                 break
+        if not allowed and excludes_null(self._sorting.fields[0], root):
+            allowed.append(ANY_VALUE)  # [NaN, 5] has the place of its index entry, or an indexed sort would miss it
         return [([edge for span in each.spans for edge in span], each.has_null) for each in allowed]
