@@ -108,6 +108,18 @@ def test_the_loss_of_a_node_fails_no_call(fault: str) -> None:
     run(scenario, 6 if fault == "zone isolated" else 3)
 
 
+def test_a_gateway_that_reaches_no_other_replica_reads_through_another_node() -> None:
+    """No earlier write has found a relay for it."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await cluster.call_through(cluster.machines[0], kv_pb2.SetRequest(key=KEY, value=b"v"), 2.0)
+        gateway = await cluster.separate_leader_from_replicas(KEY)
+        assert (await cluster.call_through(gateway, kv_pb2.GetRequest(key=KEY), 2.0)).value == b"v"
+
+    run(scenario, 5)
+
+
 def test_a_gateway_that_reaches_no_other_replica_serves_through_another_node() -> None:
     """It is ready, because it reaches the quorums of other partitions, so stock clients keep calling it."""
 

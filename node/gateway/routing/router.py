@@ -195,9 +195,8 @@ class Router:
     ) -> Awaitable[Reply | PackedRow]:
         """A read of one key is packed with others, unless it is traced or may need a relay."""
         overtime_s = self.retry_policy.overtime_s(timeout_s, deadline)
-        is_direct = self.leader_cache.relay_to(leader) is None or self._is_connected(leader)
         is_plain = len(keys) == 1 and not bytes_max and deadline not in self.journeys.traceparents
-        if is_plain and is_direct and not self._liveness.is_isolated:
+        if is_plain and self._is_connected(leader) and not self._liveness.is_isolated:
             is_working = partial(self.is_working, leader, (group,))
             return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
         request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
