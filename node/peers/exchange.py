@@ -128,7 +128,10 @@ class RequestQueue(SendQueue[Frame]):
         return len(self.requests) + len(self.reads) + len(self.replies)
 
     def take_frame(self) -> Frame:
-        """Replies have priority, because their requests have been waiting for longer."""
+        """Replies have priority over requests, because they have been waiting for longer.
+
+        Packed reads have a budget of their own, or a steady load of large writes would leave no room for them.
+        """
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
         self.numbers.sent += 1
         frame = Frame(number=self.numbers.sent, accepts_packed_reads=True)
@@ -144,7 +147,9 @@ class RequestQueue(SendQueue[Frame]):
             for request in requests:
                 self.pending[request.id].is_sent = True
             frame.requests.extend(requests)
-        if self.reads and (count := budget.fit(len(read[-1]) for read in self.reads)):
+        if self.reads:
+            budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
+            count = budget.fit(len(read[-1]) for read in self.reads)
             ids, timeouts_ms, groups, keys = zip(*remove_first(self.reads, count), strict=True)
             for request_id in ids:
                 self.pending[request_id].is_sent = True

@@ -151,3 +151,17 @@ async def test_reads_of_consecutive_iterations_share_a_frame() -> None:
         assert [len(frame.reads.keys) for frame in session.sent] == [10]
         await loop_back(peers, session)
         assert all(read.done() for read in reads)
+
+
+@pytest.mark.parametrize("config", [ExchangeConfig(frame_bytes_max=100), ExchangeConfig(frame_messages_max=1)])
+@virtual_time
+async def test_a_backlog_of_requests_does_not_starve_reads(config: ExchangeConfig) -> None:
+    """Nor the reverse. Under a steady load of large writes, the backlog never ends."""
+    async with running_peers(config) as peers:
+        session = connect(peers)
+        reads = [peers.read(bytes(100)) for _ in range(3)]
+        writes = [peers.ask(size=100) for _ in range(3)]
+        await run_ready_tasks()
+        assert [(len(frame.reads.keys), len(frame.requests)) for frame in session.sent] == [(1, 1)] * 3
+        for each in (*reads, *writes):
+            each.cancel()
