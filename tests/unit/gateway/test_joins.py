@@ -68,6 +68,21 @@ async def test_users_who_may_read_some_keys_are_coalesced_with_their_own_permiss
         assert gateway.joins.joined == 14
 
 
+@pytest.mark.parametrize("key", [b"k", b"k\x00"])
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_a_key_that_equals_the_readable_prefix_is_found_after_a_pause(key, descending):
+    """A leader that has examined enough stops at the start of the next value's range, which must be no match."""
+    async with small_cluster("a", limits=Limits(page_counted_max=1)) as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=3)
+        await cluster.store(set_request(key + b"1", b"v", {"n": b"a"}), set_request(key, b"v", {"n": b"b"}))
+        select = {"fields": [{"any_of": {"values": [{"value": b"a"}, {"value": b"b"}]}}]}
+        request = kv_pb2.GetByIndexRequest(index="n", select=select, descending=descending)
+        user = Permissions("u", {Right.READ: (key,)})
+        page = await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline, user)
+        assert ({it.key for it in page.matches}, page.next_page_token) == ({key, key + b"1"}, b"")
+
+
 @virtual_time
 async def test_a_user_that_has_just_lost_a_right_joins_nobody():
     """Its earlier requests still run."""

@@ -109,9 +109,16 @@ def page_spec(
 
 
 def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
-    """Narrow the range of one index value to the user's prefixes, so that leaders skip fewer hidden entries."""
-    is_one_value = replace(source, bounds=bounds).before_keys == bounds.start
-    return bounds_of_keys(bounds, spec.test.key_prefixes) if is_one_value else bounds
+    """Narrow the range of one index value to the user's prefixes, so that leaders skip fewer hidden entries.
+
+    A leader that stops between two ranges reports the start of the second as read. A prefix can itself be a key, so the
+    range starts just before it.
+    """
+    if replace(source, bounds=bounds).before_keys != bounds.start:
+        return bounds
+    first = min(spec.test.key_prefixes)
+    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")
+    return Bounds(bounds.start + before_first, bounds_of_keys(bounds, spec.test.key_prefixes).end)
 
 
 def _shown(value: bytes, plan: Plan) -> bytes:
