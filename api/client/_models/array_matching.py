@@ -96,7 +96,7 @@ def _identifying_field(before: list[Any], after: list[Any]) -> str | None:
         if all(isinstance(each.get(name), kinds) for each in elements) and all(
             len({encode(each[name]) for each in array}) == len(array) for array in (before, after)
         ):
-            return name
+            return str(name)
     return None
 
 

@@ -253,6 +253,7 @@ class LeaderService:
             sort_ties=answer.sort_ties,
             absent_sort_fields=answer.absent_sort_fields,
             index_has_all_matches=answer.index_has_all_matches,
+            sorts_arrays_by_entries=request.HasField("sort"),
         )
         for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]

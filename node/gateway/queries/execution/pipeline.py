@@ -31,6 +31,10 @@ from .visible_matches import visible_page
 from .walk_positions import WalkPosition
 
 
+class LeaderNotUpgraded(Exception):
+    """A leader of an earlier release may have missed matches, so the query must be sorted without its index."""
+
+
 class Pipeline:
     """That of one gateway. Its methods raise CatalogDiffers for the planner, and as `Coverage.gather`."""
 
@@ -132,6 +136,9 @@ class Pipeline:
         found = await self._merged(selection, spec, asking)
         assert found.gathered is not None, "the partitions were asked"
         found.sorted_parts = found.gathered.answers
+        is_ascending_by_index = sorting.index is not None and not sorting.descending
+        if is_ascending_by_index and any(answer.may_miss_ascending for answer in found.sorted_parts):
+            raise LeaderNotUpgraded
         if sorted_records(sorting, found.sorted_parts) > sorting.examined_max:
             raise too_many_to_sort(sorting.examined_max)
         if sorting.index is None:  # else each leader has a budget for its page

@@ -4,7 +4,7 @@ A page token has the plan's choice, so a new index does not change the order of 
 *edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
 from hashlib import sha256
 from itertools import count
@@ -58,7 +58,7 @@ from .key_walk import is_walk
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
 from .partial_results import NO_SHARE
-from .pipeline import Pipeline
+from .pipeline import LeaderNotUpgraded, Pipeline
 from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
@@ -97,6 +97,23 @@ def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptio
 
 def is_for_gaps(error: InvalidRequest) -> bool:
     return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
+
+
+async def with_fallback_for_gaps(
+    run: Callable[..., Awaitable[queries_pb2.QueryResponse]],
+    preferences: Preferences,
+    request: queries_pb2.QueryRequest,
+) -> queries_pb2.QueryResponse:
+    """Run a query, and scan with a warning if the leaders refuse its index because that may lack a match."""
+    try:
+        return await run(preferences=preferences)
+    except InvalidRequest as error:
+        # Only its caller can begin a count again. A client whose share fails asks a gateway, and gets the warning.
+        if not is_for_gaps(error) or request.count_only or request.shares:
+            raise
+    response = await run(preferences=preferences._replace(choice=SCAN))
+    response.warnings.append(SCANS_FOR_GAPS)
+    return response
 
 
 def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
@@ -167,14 +184,10 @@ class QueryPages:
         preferences = Preferences(order, cursor.choice, reading, sort, counted_order, accepts_gap_refusal=True)
         run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
         try:
-            return await run(preferences=preferences)
-        except InvalidRequest as error:
-            # Only its caller can begin a count again. A client whose share fails asks a gateway, and gets the warning.
-            if not is_for_gaps(error) or request.count_only or request.shares:
-                raise
-        response = await run(preferences=preferences._replace(choice=SCAN))
-        response.warnings.append(SCANS_FOR_GAPS)
-        return response
+            return await with_fallback_for_gaps(run, preferences, request)
+        except LeaderNotUpgraded:
+            without_index = preferences._replace(sort=sort and sort._replace(may_use_index=False))
+            return await with_fallback_for_gaps(run, without_index, request)
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan

@@ -741,7 +741,7 @@ class GroupCount(_message.Message):
     def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ..., mark: _Optional[bytes] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries")
     PAIRS_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -759,6 +759,7 @@ class QueryReply(_message.Message):
     ABSENT_SORT_FIELDS_FIELD_NUMBER: _ClassVar[int]
     IS_SORTING_FIELD_NUMBER: _ClassVar[int]
     INDEX_HAS_ALL_MATCHES_FIELD_NUMBER: _ClassVar[int]
+    SORTS_ARRAYS_BY_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     pairs: _containers.RepeatedScalarFieldContainer[bytes]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     has_more: bool
@@ -776,7 +777,8 @@ class QueryReply(_message.Message):
     absent_sort_fields: int
     is_sorting: bool
     index_has_all_matches: bool
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ...) -> None: ...
+    sorts_arrays_by_entries: bool
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")
