@@ -236,6 +236,7 @@ async def test_readiness_returns_status_and_reason(
     bootstrap = SimpleNamespace(waiting_for=waiting_for)
     membership = SimpleNamespace(bootstrap=bootstrap)
     node = SimpleNamespace(_is_serving=ready, _is_left_behind=False, is_draining=draining, membership=membership)
+    node.replication = SimpleNamespace(liveness=SimpleNamespace(is_cut_off=False))
     request = cast("web.Request", None)
     answer = await health_check("ready", lambda: RunningNode.reason_not_ready(node))(request)
     assert isinstance(answer, web.Response)
