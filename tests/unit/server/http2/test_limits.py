@@ -344,6 +344,18 @@ async def test_calls_that_cross_the_first_goaway_are_answered(monkeypatch):
         await draining
 
 
+async def test_a_client_that_never_disconnects_after_goaway_is_closed(monkeypatch):
+    monkeypatch.setattr(connection, "GOAWAY_WAIT_S_MAX", 0.01)
+    monkeypatch.setattr(connection, "LINGER_S_MAX", 0.01)
+    async with server_with(age_s=0.01) as served, http_connection(served.port) as client:
+        await client.frame_of(GOAWAY)
+
+        async def is_closed():
+            return not served.server.state.connections
+
+        await poll_until(is_closed)
+
+
 async def test_a_connection_that_the_system_has_accepted_is_served_during_the_stop():
     """A proxy opens one for each call, and would not repeat the call."""
     async with server_with() as served:
