@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
@@ -13,6 +14,8 @@ from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.membership.cluster_membership import DEPARTURE_S
+from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long
 
@@ -168,3 +171,34 @@ def test_a_node_that_restarts_alone_is_ready_only_with_a_peer() -> None:
         assert first.health_reports == [False, True]
 
     run(scenario, 3)
+
+
+@pytest.mark.parametrize("exits", [True, False])
+def test_a_decommissioned_node_can_finish_its_requests(exits: bool) -> None:
+    """Its peers have already removed it. They disconnect when it exits, or after a few seconds."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        *others, leaving = cluster.machines
+
+        def connected() -> list[bool]:
+            return [leaving.node_id in each.node.membership.peer_addresses(cluster.topology) for each in others]
+
+        def is_removed() -> bool:
+            topologies = [each.node.topology_store.topology for each in others]
+            return all(each.node(leaving.node_id).state is NodeState.REMOVED for each in topologies)
+
+        await cluster.change(decommission=leaving.name)
+        await cluster.wait_until(is_removed)
+        for number in range(8):
+            request = kv_pb2.SetRequest(key=b"%d" % number)
+            await cluster.run_on(leaving.name, partial(write, request, leaving.clock.now() + 1))
+        assert all(connected())
+        if exits:
+            leaving.crash(0, silently=False)
+        assert await holds_within(2 if exits else DEPARTURE_S + 1, lambda: not any(connected()))
+
+    async def write(request, deadline, node):
+        await node.gateway.mutate(request, deadline, None)
+
+    run(scenario, 4)
