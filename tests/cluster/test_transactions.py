@@ -256,6 +256,7 @@ def test_a_function_that_always_loses_gives_up(client: Client, monkeypatch: pyte
     """The error names what it has read."""
     times = iter(range(0, 1_000, 10))
     monkeypatch.setattr("ringhold.api.client._blocking.transactions.now_s", lambda: next(times))
+    monkeypatch.setattr("ringhold.api.client._blocking.transactions.suspended_s", lambda: 0)
     monkeypatch.setattr("ringhold.api.client._blocking.transactions.transaction_pause_s", lambda *_: 0)
     with pytest.raises(TransactionConflict, match=r"each of its 3 runs within 60 s.*\('a'\)"):
         client.transaction(lambda txn: (txn.get("a"), transfer(client), txn.set("c", "")))

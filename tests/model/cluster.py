@@ -84,6 +84,7 @@ class Cluster:
             for name, value in self._world.constants.items():
                 stack.enter_context(replaced(name, value))
             stack.enter_context(replaced("now_s", asyncio.get_running_loop().time, "ringhold.api.client."))
+            stack.enter_context(replaced("suspended_s", lambda: 0.0, "ringhold.api.client."))
             stack.enter_context(patch("random.SystemRandom", lambda: self.rng))
             stack.enter_context(patch("os.urandom", self.rng.randbytes))
             stack.enter_context(patch.object(connections, "open_async_channel", self._open_channel))

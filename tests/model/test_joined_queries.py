@@ -125,7 +125,7 @@ async def test_a_collection_joins_strings_integers_and_uuids(coalesce):
         for field, some in values.items():
             filters = [{field: each} for each in some]
             assert len([each async for each in orders.query(filters[-1])]) == 2
-            assert await pages_when_together(cluster, orders.query, filters) < (0.3 if coalesce else 0.7)
+            assert await pages_when_together(cluster, orders.query, filters * 2) < (0.3 if coalesce else 0.7)
 
 
 async def queries_per_request(cluster, client, latency_s):

@@ -132,6 +132,7 @@ def test_a_node_that_returns_does_not_serve_its_old_replicas() -> None:
         for number in range(16):
             request = kv_pb2.SetRequest(key=b"key:%d" % number, value=b"new")
             await cluster.run_on("n1", lambda node, r=request: node.gateway.mutate(r, clock.now() + 5))
+        await pass_time(1)  # a stale read may go to a follower, which applies a write after the next heartbeat
         returned = cluster.machine("n4")
         returned.boot()
         await cluster.wait_until(lambda: returned.node.topology_store.topology.epoch == cluster.topology.epoch)

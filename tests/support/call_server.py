@@ -121,6 +121,8 @@ async def serving(calls: Dispatcher, limits: Limits, front: Front) -> AsyncItera
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     address = f"127.0.0.1:{port}"
-    async with grpc.aio.insecure_channel(address) as channel:
-        yield channel, address
-    await server.stop(0)
+    try:
+        async with grpc.aio.insecure_channel(address) as channel:
+            yield channel, address
+    finally:
+        await server.stop(0)

@@ -122,7 +122,7 @@ async def test_a_watch_without_room_is_refused_also_if_its_client_has_gone():
 
 @pytest.mark.long
 async def test_an_ended_call_does_not_wait_for_the_garbage_collector():
-    """Its caller refers to it. gRPC refuses all calls of a connection on which too many old ones still exist."""
+    """Its caller may refer to it, and a node collects rarely. Large headers keep the calls from sharing a caller."""
 
     async def answer(_request, _deadline):
         return kv_pb2.GetResponse()
@@ -138,9 +138,10 @@ async def test_an_ended_call_does_not_wait_for_the_garbage_collector():
         of_other_tests = callers()
         gc.disable()
         try:
-            await served.call(b"")
+            headers = [("x-large", "x" * 4_000)]
+            await served.call(b"", headers=headers)
             with pytest.raises(InvalidRequest):
-                await served.call(b"\xff")
+                await served.call(b"\xff", headers=headers)
             await poll_until(has_no_callers)
         finally:
             gc.enable()
