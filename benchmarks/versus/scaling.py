@@ -47,7 +47,7 @@ class Load(NamedTuple):
 
 ROWS = {
     "plain_get": Load("Get, plain gRPC", "get", 64, is_plain=True),
-    "plain_index": Load(f"GetByIndex, {FEW_MATCHES} matches, plain gRPC", "index", 64, is_plain=True),
+    "plain_index": Load(f"GetByIndex, {FEW_MATCHES} matches, plain gRPC", "index", 16, is_plain=True),
     "get": Load("Get, Python", "get", 64),
     **{name: Load(f"{title}, Python", name, 16) for name, title in lookups.QUERIES.items()},
     "plain_set": Load("Set, plain gRPC", "set", 64, is_plain=True),
