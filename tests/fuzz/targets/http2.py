@@ -118,7 +118,8 @@ async def check(data: bytes) -> None:
     async with served_node(choices.pick((NO_USERS, USERS))) as node:
 
         def note_error(record):
-            if type(record.exc_info[1]).__name__ != "DecodeError":  # generated code parses health and reflection
+            # Generated code parses the requests of health and reflection.
+            if record.exc_info and type(record.exc_info[1]).__name__ != "DecodeError":
                 node.errors.append(record.exc_info[1])
 
         loop.set_exception_handler(lambda _, context: node.errors.append(context["exception"]))
