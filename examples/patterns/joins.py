@@ -1,4 +1,4 @@
-"""Joins and foreign keys. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Joins and foreign keys. See docs/guide/patterns.md."""
 
 from dataclasses import dataclass
 

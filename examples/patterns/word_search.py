@@ -1,4 +1,4 @@
-"""Keyword search through an index on a list of words. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Keyword search through an index on a list of words. See docs/guide/patterns.md."""
 
 import re
 from typing import ClassVar

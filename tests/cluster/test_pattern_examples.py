@@ -1,4 +1,4 @@
-"""The programs in examples/patterns, which docs/guide/from-postgresql-and-mongodb.md quotes."""
+"""The programs in examples/patterns, which docs/guide/patterns.md and from-postgresql-and-mongodb.md quote."""
 
 import re
 from collections.abc import Sequence
@@ -12,6 +12,7 @@ pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = sorted((ROOT / "examples" / "patterns").glob("*.py"))
+GUIDES = [ROOT / "docs" / "guide" / name for name in ("patterns.md", "from-postgresql-and-mongodb.md")]
 
 
 @pytest.mark.parametrize("path", PROGRAMS, ids=lambda path: path.stem)
@@ -25,9 +26,9 @@ def test_the_program_prints_what_it_says(
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", program)
 
 
-def test_the_guide_quotes_the_programs() -> None:
-    """It names every program, and each of its code blocks is an excerpt from one."""
-    guide = (ROOT / "docs" / "guide" / "from-postgresql-and-mongodb.md").read_text()
+def test_the_guides_quote_the_programs() -> None:
+    """They name every program, and each of their code blocks is an excerpt from one."""
+    guide = "".join(page.read_text() for page in GUIDES)
     assert sorted(re.findall(r"`(\w+\.py)`", guide)) == [path.name for path in PROGRAMS]
     blocks = re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE)
     source = "".join(path.read_text() for path in PROGRAMS)
