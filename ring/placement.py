@@ -1,7 +1,7 @@
 """Computes the target nodes of each partition. The result is stored in the topology.
 
 The computation is deterministic. It depends on the states in the topology and never on liveness, and keeps the previous
-targets where the rules allow it. See docs/internals/architecture.md.
+targets where the rules allow it. See docs/internals/cluster.md.
 """
 
 from collections import Counter

@@ -1,4 +1,6 @@
-"""Overrules the claim of other nodes that a data folder is outdated. See docs/operate/troubleshoot.md, "A wrong claim".
+"""Overrules the claim of other nodes that a data folder is outdated.
+
+See docs/operate/troubleshoot.md, "Peers reject the current directory".
 
 The other nodes need not be changed, or even be running: they accept every process whose generation and engine id are
 higher than those that they know.
