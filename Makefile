@@ -395,10 +395,10 @@ WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/ghz/bin:$(CUR
 
 .PHONY: mongodb-tools
 mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
-	@if .venv/mongodb/programs/mongos --version 2>/dev/null | grep -F "mongos version v$(MONGODB_VERSION)." >/dev/null; then :; \
+	@if .venv/mongodb/programs/mongod --version 2>/dev/null | grep -F "db version v$(MONGODB_VERSION)." >/dev/null; then :; \
 	elif command -v micromamba >/dev/null; then rm -rf .venv/mongodb && \
 		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb=$(MONGODB_VERSION) && \
-		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod ../bin/mongos .venv/mongodb/programs/; \
+		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod .venv/mongodb/programs/; \
 	else command -v mongod >/dev/null || echo "Without MongoDB: put micromamba or your own mongod on the PATH." >&2; fi
 
 .PHONY: mongodb-test
@@ -424,13 +424,12 @@ bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL, etcd and ghz (both ne
 	else echo "ghz $(GHZ_VERSION) was not built: put a current Go on the PATH. Any ghz on the PATH is used." >&2; fi
 
 .PHONY: bench
-bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BENCH says (make bench BENCH="unary --quick").
-	@command -v h2load >/dev/null || { echo "the benchmarks need h2load: run make system-tools" >&2; exit 1; }
+bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BENCH says (make bench BENCH="gateway --quick").
 	$(call reinstall,bench)
 	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks $(BENCH)
 
 .PHONY: performance
-performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: hours; or STAGES="comparison".
+performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: 40 minutes; or STAGES="comparison".
 	$(call reinstall,bench)
 	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks.manual $(STAGES)
 
@@ -587,10 +586,6 @@ integrations-test: .venv/integrations/ready integrations-tools ## The integratio
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).
 	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount nginx:nginx-light npm:npm \
 		openssl:openssl unshare:util-linux)
-
-.PHONY: system-tools
-system-tools: ## Install what only the benchmarks need (Debian, Ubuntu): h2load; etcd to compare with.
-	$(call install_missing,h2load:nghttp2-client etcd:etcd-server)
 
 .PHONY: power-tools
 power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C compiler. Without, they are skipped.

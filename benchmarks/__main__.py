@@ -11,65 +11,29 @@ from typing import TypeAlias
 
 from rich.console import Console
 
-from . import batches, bulk, failover, lifecycle, unary
+from . import failover
 from .errors import BenchmarkFailed, InvalidRun
-from .load import require_h2load
 from .machine import describe_machine
 from .plan import FULL_PACE, Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import (
-    comparison,
-    declared,
-    documents,
-    filters,
-    gateway,
-    lookups,
-    maintenance,
-    scaling,
-    shortcuts,
-    transactions,
-    unique,
-    ycsb,
-)
+from .versus import comparison, gateway, lookups, scaling, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
 
 RunTable: TypeAlias = Callable[[Report, Plan, Path, Progress], None]
 TABLES: Mapping[str, RunTable] = {
-    "unary": unary.run_table,
-    "batches": batches.run_table,
-    "bulk": bulk.run_table,
     "comparison": comparison.run_table,
     "lookups": lookups.run_table,
-    "documents": documents.run_table,
-    "ycsb": ycsb.run_table,
-    "maintenance": maintenance.run_table,
-    "filters": filters.run_table,
     "gateway": gateway.run_table,
     "scaling": scaling.run_table,
     "partitions": scaling.run_partitions_table,
-    "declared": declared.run_table,
     "transactions": transactions.run_table,
-    "unique": unique.run_table,
-    "shortcuts": shortcuts.run_table,
-    "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
 }
 PACES = {"gateway": gateway.PACE, "scaling": scaling.PACE, "partitions": scaling.PACE}
 """The tables whose default is not FULL_PACE."""
-
-
-def add_shared_options(parser: argparse.ArgumentParser) -> None:
-    """The options that `benchmarks.manual` has too. `with_shared_options` applies them."""
-    add = parser.add_argument
-    add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
-    add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
-    add("--records", type=record_count, help="records in the stores of the tables that load some")
-    add("--keep", type=Path, metavar="FOLDER", help="keep or reuse the stores of comparison, lookups and documents")
-    add("--rounds", type=positive(int), help="number of rounds")
-    add("--seconds", type=positive(float), help="duration of each run")
 
 
 def positive(kind: Callable[[str], float]) -> Callable[[str], float]:
@@ -87,28 +51,20 @@ def record_count(text: str) -> int:
     return int(text)
 
 
-def with_shared_options(plan: Plan, found: argparse.Namespace) -> Plan:
-    pace = Pace(found.rounds or plan.pace.rounds, found.seconds or plan.pace.run_s)
-    systems, stored = tuple(found.system or plan.systems), found.records or plan.stored
-    return replace(plan, baseline=found.baseline, systems=systems, stored=stored, keep=found.keep, pace=pace)
-
-
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("tables", nargs="*", metavar="TABLE", help=f"one or more of {', '.join(TABLES)} (default: all)")
-    parser.add_argument("--quick", action="store_true", help="take fewer and shorter rounds, with less data")
-    parser.add_argument(
-        "--engine", action="append", help="the nodes' storage engine; may be repeated (default: sqlite and rocksdb)"
-    )
-    parser.add_argument("--ringhold-only", action="store_true", help="do not measure the other systems")
-    parser.add_argument(
-        "--row",
-        action="append",
-        default=[],
-        help="measure only this row; may be repeated (not in batches, bulk, declared, shortcuts and failover)",
-    )
-    parser.add_argument("--replicas", type=int, choices=(1, 3), default=1, help="servers per system in maintenance")
-    add_shared_options(parser)
+    add = parser.add_argument
+    add("tables", nargs="*", metavar="TABLE", help=f"one or more of {', '.join(TABLES)} (default: all)")
+    add("--quick", action="store_true", help="take fewer and shorter rounds, with less data")
+    add("--engine", action="append", help="the nodes' storage engine; may be repeated (default: sqlite and rocksdb)")
+    add("--ringhold-only", action="store_true", help="do not measure the other systems")
+    add("--row", action="append", default=[], help="measure only this row; may be repeated (not in failover)")
+    add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
+    add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
+    add("--records", type=record_count, help="records in the stores of the tables that load some")
+    add("--keep", type=Path, metavar="FOLDER", help="keep or reuse the stores of comparison and lookups")
+    add("--rounds", type=positive(int), help="number of rounds")
+    add("--seconds", type=positive(float), help="duration of each run")
     found = parser.parse_args(arguments)
     if unknown := set(found.tables) - TABLES.keys():
         parser.error(f"no such table: {', '.join(sorted(unknown))}")
@@ -116,12 +72,14 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def plan_from(found: argparse.Namespace, pace: Pace = FULL_PACE) -> Plan:
-    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row), replicas=found.replicas, pace=pace)
+    plan = Plan(ringhold_only=found.ringhold_only, rows=frozenset(found.row), pace=pace)
     if found.quick:
         plan = quick(plan)
     if found.engine:
         plan = replace(plan, engines=tuple(found.engine))
-    return with_shared_options(plan, found)
+    pace = Pace(found.rounds or plan.pace.rounds, found.seconds or plan.pace.run_s)
+    systems, stored = tuple(found.system or ()), found.records or plan.stored
+    return replace(plan, baseline=found.baseline, systems=systems, stored=stored, keep=found.keep, pace=pace)
 
 
 def run_and_publish(table: str, plan: Plan, report: Report, console: Console) -> bool:
@@ -145,11 +103,6 @@ def main(arguments: Sequence[str]) -> int:
     found = parse_arguments(arguments)
     console = wide_console()
     RESULTS.mkdir(exist_ok=True)
-    try:
-        require_h2load()
-    except BenchmarkFailed as error:
-        print(f"benchmark: {error}", file=sys.stderr)
-        return 1
     machine = describe_machine(RESULTS)
     options = [argument for argument in arguments if argument not in TABLES]
     reports = {

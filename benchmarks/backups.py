@@ -4,6 +4,7 @@ import asyncio
 import random
 import re
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
@@ -16,13 +17,14 @@ from ringhold.api.limits import KIB, MIB
 
 from .__main__ import RESULTS
 from .bodies import VALUE, key_of
-from .bulk import CITIES, command_of, key_text, running_cluster
 from .errors import BenchmarkFailed
 from .servers import Cluster
 from .steady_load import Latencies, SteadyLoad
+from .tables import rounded, table
 
 ENGINE = "rocksdb"
-RECORDS = 1_000_000
+RECORDS = 200_000
+CITIES = 1_000
 LOAD_KEYS = 100
 LOAD_PER_S = 300
 WARM_UP_S = 3.0
@@ -49,10 +51,22 @@ def resident_bytes(pid: int) -> int:
     return int(found[1]) * KIB if found else 0
 
 
+def running_cluster(stack: ExitStack, folder: Path) -> Cluster:
+    cluster = stack.enter_context(Cluster(folder, ENGINE))
+    cluster.wait_until_ready()
+    return cluster
+
+
+def key_text(number: int) -> str:
+    return f"user-{number:011}"
+
+
 def run_sampled(cluster: Cluster, *arguments: str) -> CommandRun:
     """Raises BenchmarkFailed."""
+    options = ("--endpoints", ",".join(cluster.addresses), "--timeout", "60", "--output", "plain")
+    command = [sys.executable, "-P", "-m", "ringhold", *arguments, *options]
     run, began = CommandRun(), time.perf_counter()
-    with subprocess.Popen(command_of(cluster, *arguments), stdout=subprocess.DEVNULL) as process:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:
             run.command_bytes.append(resident_bytes(process.pid))
             run.node_bytes.append(max(resident_bytes(each.process.pid) for each in cluster.servers))
@@ -112,7 +126,7 @@ def size_of(place: Path) -> int:
     return sum(path.stat().st_size for path in place.rglob("*") if path.is_file())
 
 
-def cost_rows(records: int) -> list[list[str]]:
+def cost_table(records: int) -> str:
     """Raises BenchmarkFailed."""
     rng = random.Random(1)
     with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as name:
@@ -121,36 +135,28 @@ def cost_rows(records: int) -> list[list[str]]:
         with file.open("w") as rows:
             rows.writelines(rows_of(range(records), rng))
         with ExitStack() as stack:
-            cluster = running_cluster(stack, folder / "source", ENGINE)
+            cluster = running_cluster(stack, folder / "source")
             load = run_sampled(cluster, "import", str(file), "--key", "id", "--index", "city", "--index", "age:number")
             full, rest, during = asyncio.run(backup_under_load(cluster, place))
             full_size, changed_records = size_of(place), change_one_percent(cluster, records, rng)
             increment = run_sampled(cluster, "backup", "create", str(place), "--incremental")
-        share = size_of(place) / full_size - 1
+        increment_size = size_of(place) - full_size
         with ExitStack() as stack:
-            cluster = running_cluster(stack, folder / "target", ENGINE)
+            cluster = running_cluster(stack, folder / "target")
             restore = run_sampled(cluster, "backup", "restore", str(place))
             check_count(cluster, changed_records)
-    rest_ms, during_ms = rest.percentiles.p99_ms, during.percentiles.p99_ms
-    runs = full, increment, restore
-    return [
-        [f"backup of {records:,} records, s", f"{full.seconds:.1f}"],
-        ["size of the backup, MiB", f"{full_size / MIB:.1f}"],
-        ["p99 of the client at rest / during the backup, ms", f"{rest_ms:.1f} / {during_ms:.1f}"],
-        [
-            "slowest operation at rest / during the backup, ms",
-            f"{1000 * rest.longest_s:.0f} / {1000 * during.longest_s:.0f}",
-        ],
-        ["incremental backup, s", f"{increment.seconds:.1f}"],
-        ["size of the incremental backup, % of the full one", f"{100 * share:.1f}"],
-        ["restore of both / import, s", f"{restore.seconds:.1f} / {load.seconds:.1f}"],
-        ["memory of the command: full / incremental / restore, MiB", mib(max(each.command_bytes) for each in runs)],
-        [
-            "memory of a node: at rest / full / incremental / restore, MiB",
-            mib([full.node_bytes[0], *(max(each.node_bytes) for each in runs)]),
-        ],
+    header = [f"{records:,} records, RocksDB", "Seconds", "Size, MiB", "Command's memory, MiB", "Node's memory, MiB"]
+    lines = [
+        line_of("Import", load),
+        line_of("Full backup", full, rounded(full_size / MIB)),
+        line_of("Incremental backup", increment, rounded(increment_size / MIB)),
+        line_of("Restore of both", restore),
     ]
+    rest_ms, during_ms = rounded(rest.percentiles.p99_ms), rounded(during.percentiles.p99_ms)
+    remark = f"The client's p99 is {rest_ms} ms at rest, and {during_ms} ms during the full backup."
+    return f"{table(header, lines)}\n\n{remark}"
 
 
-def mib(sizes: Iterable[int]) -> str:
-    return " / ".join(str(size // MIB) for size in sizes)
+def line_of(title: str, run: CommandRun, size: str = "") -> list[str]:
+    peaks = [rounded(max(samples) / MIB) for samples in (run.command_bytes, run.node_bytes)]
+    return [title, rounded(run.seconds), size, *peaks]

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from struct import Struct
 
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ringhold.ring.hashing import partition_of
@@ -14,17 +13,6 @@ DOCUMENT_PREFIX = b"doc/"
 DOCUMENT_FILTER = {"state": "open"}
 DOCUMENT = json.dumps(DOCUMENT_FILTER | {"note": "n" * 71}).encode()
 """A JSON value of 100 bytes, for queries on a declared index."""
-
-_FRAME_HEADER = Struct(">BI").pack
-
-
-def framed(message: bytes) -> bytes:
-    """The message in gRPC's framing for HTTP/2: a byte 0 (not compressed), the length, the message.
-
-    >>> framed(b"ab")
-    b'\\x00\\x00\\x00\\x00\\x02ab'
-    """
-    return _FRAME_HEADER(0, len(message)) + message
 
 
 def key_of(number: int) -> bytes:
@@ -90,6 +78,12 @@ def indexed_batch(keys: Sequence[bytes], value: bytes = INDEX_VALUE) -> kv_pb2.B
     for operation in request.operations:
         operation.set.indexes.add(name=INDEX, value=value)
     return request
+
+
+def check_no_failures(response: kv_pb2.BatchResponse) -> None:
+    for result in response.results:
+        if result.HasField("error"):
+            raise RuntimeError(f"a record could not be imported: {result.error.message}")
 
 
 def query_request(wanted: Mapping[str, str], prefix: bytes, limit: int) -> queries_pb2.QueryRequest:

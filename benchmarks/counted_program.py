@@ -19,6 +19,7 @@ from .bodies import (
     DOCUMENT_FILTER,
     DOCUMENT_PREFIX,
     batch_request,
+    check_no_failures,
     get_request,
     indexed_batch,
     key_of,
@@ -28,7 +29,6 @@ from .bodies import (
 )
 from .errors import BenchmarkFailed
 from .in_process import InProcessCluster, NodeServer
-from .workloads import check_no_failures
 
 KEYS_PER_NODE = 7
 KEYS_ANYWHERE = 192

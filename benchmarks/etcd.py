@@ -7,29 +7,20 @@ The few requests are encoded here by hand. Names and numbers of the fields are t
 import json
 import shutil
 import urllib.request
-from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import grpc
 
 from ringhold.api._internal.wire.channels import open_channel
 
-from .bodies import VALUE, framed, key_of
+from .bodies import VALUE
 from .errors import BenchmarkFailed
-from .load import Stream
-from .servers import HOST, NODES, WITHOUT_PROXIES, CountingServers, Server, count_calls, free_ports, samples_of
-from .workloads import BATCH_KEYS, BATCHES_IN_FLIGHT, KEYS_PER_NODE, Workload, spread
+from .servers import HOST, NODES, WITHOUT_PROXIES, Server, Servers, free_ports
 
 SERVICE = "etcdserverpb.KV"
 REQUEST_TIMEOUT_S = 1.0
 IMPORT_TIMEOUT_S = 30.0
-CONNECTIONS = NODES * KEYS_PER_NODE
-"""As many as Ringhold gets."""
-CONNECTIONS_FEW = 2
-"""With many requests in flight etcd is faster on few connections."""
-TRANSACTION_KEYS_MAX = 128
-"""The default of etcd's `--max-txn-ops`."""
 LENGTH_DELIMITED = 2
 """The protobuf wire type of bytes and of embedded messages."""
 
@@ -72,16 +63,12 @@ def prefix_request(prefix: bytes) -> bytes:
     return field(1, prefix) + field(2, prefix + b"\xff")
 
 
-def transaction(keys: Sequence[bytes]) -> bytes:
-    return transaction_of(map(put_request, keys))
-
-
 def transaction_of(put_requests: Iterable[bytes]) -> bytes:
     """TxnRequest: success = 2, of RequestOp: request_put = 2. Without a comparison it always succeeds."""
     return b"".join(field(2, field(2, request)) for request in put_requests)
 
 
-class EtcdServers(CountingServers):
+class EtcdServers(Servers):
     """A cluster of three members, new unless the folder has one."""
 
     def __init__(self, folder: Path, ports: Sequence[int] = (), options: Sequence[str] = ()) -> None:
@@ -104,14 +91,6 @@ class EtcdServers(CountingServers):
                 return bool(json.load(answer)["health"] == "true")
         except OSError:  # connection refused, or status 503
             return False
-
-    def finished_calls(self) -> Counter[tuple[str, str]]:
-        samples = samples_of(self.addresses, "grpc_server_handled")
-        return count_calls(
-            (f"{labels['grpc_service']}/{labels['grpc_method']}", labels["grpc_code"], sample.value)
-            for sample in samples
-            if (labels := sample.labels) and labels["grpc_service"] == SERVICE
-        )
 
     def leader(self) -> str:
         """The address of the leader. Raises BenchmarkFailed if no member reports that it is the leader."""
@@ -145,62 +124,9 @@ def member_command(name: str, folder: Path, client: str, peer: str, members: str
     return ["etcd", *(f"--{flag}={value}" for flag, value in flags.items())]
 
 
-def unary(
-    method: str, servers: EtcdServers, request_of: Callable[[bytes], bytes], in_flight: int, connections: int
-) -> Workload:
-    """One stream per connection, each with another key, all to the leader."""
-    keys = unary_keys()[:connections]
-
-    def streams(number: int) -> list[Stream]:
-        leader = servers.leader()
-        return [stream(method, leader, request_of(key), share) for key, share in spread(keys, in_flight, number)]
-
-    return Workload(f"etcd's {method}", f"{SERVICE}/{method}", streams, answer_bytes=0)
-
-
-def unary_keys() -> list[bytes]:
-    """As many keys as Ringhold gets."""
-    return [key_of(number) for number in range(CONNECTIONS)]
-
-
-def puts(servers: EtcdServers, in_flight: int, connections: int = CONNECTIONS) -> Workload:
-    return unary("Put", servers, put_request, in_flight, connections)
-
-
-def ranges(servers: EtcdServers, in_flight: int, connections: int = CONNECTIONS) -> Workload:
-    """Write the keys before the first run."""
-    call_leader(servers, "Put", map(put_request, unary_keys()))
-    return unary("Range", servers, range_request, in_flight, connections)
-
-
-def transactions(servers: EtcdServers, keys: int) -> Workload:
-    """Transactions with the keys of Ringhold's batches, as many in flight, to all members in turn."""
-    bodies = [
-        transaction([key_of(keys * slot + number) for number in range(keys)]) for slot in range(BATCHES_IN_FLIGHT)
-    ]
-
-    def streams(_: int) -> list[Stream]:
-        addresses = servers.addresses
-        return [stream("Txn", addresses[slot % len(addresses)], body, 1) for slot, body in enumerate(bodies)]
-
-    title = f"etcd's transactions of {keys}"
-    return Workload(title, f"{SERVICE}/Txn", streams, answer_bytes=0, operations_per_request=keys)
-
-
-def import_records(servers: EtcdServers, count: int) -> None:
-    """Write `count` records in transactions, one after the other. Raises grpc.RpcError."""
-    firsts = range(0, count, BATCH_KEYS)
-    batches = ([key_of(number) for number in range(first, min(first + BATCH_KEYS, count))] for first in firsts)
-    call_leader(servers, "Txn", map(transaction, batches))
-
-
 def call_leader(servers: EtcdServers, method: str, requests: Iterable[bytes]) -> None:
     """Send the requests one after the other. Raises grpc.RpcError."""
     with open_channel(servers.leader()) as channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{method}")
         for request in requests:
             call(request, timeout=IMPORT_TIMEOUT_S)
-
-
-def stream(method: str, address: str, body: bytes, in_flight: int) -> Stream:
-    return Stream(address, f"/{SERVICE}/{method}", framed(body), in_flight)

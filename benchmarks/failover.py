@@ -27,7 +27,7 @@ from .figures import Durations, Figure
 from .plan import Plan, Progress
 from .report import Report
 from .servers import Cluster
-from .workloads import Gateway
+from .settling import Gateway
 
 KEYS_PER_NODE = 4
 KEYS_APART = 1_000

@@ -45,7 +45,7 @@ class Run:
     """The duration of the slowest call. Only the Python clients report it."""
 
     busiest_cpu_s: float = 0.0
-    """CPU time of the server that has used most. Runs of h2load lack it."""
+    """CPU time of the server that has used most."""
 
     @property
     def rate(self) -> float:
@@ -110,10 +110,6 @@ class Row:
         return ratios_of(self.runs[system], self.runs[reference], measure)
 
 
-def ratio_within_rounds(runs: Sequence[Run], others: Sequence[Run], measure: Measure) -> float:
-    return median(ratios_of(runs, others, measure))
-
-
 def ratios_of(runs: Sequence[Run], others: Sequence[Run], measure: Measure) -> list[float]:
     """Infinite if the cost of the others is too small to be measured."""
     return [ratio_of(measure(run), measure(other)) for run, other in zip(runs, others, strict=True)]
@@ -155,18 +151,3 @@ class Durations:
     @property
     def worst_s(self) -> float:
         return max(self.seconds)
-
-
-@dataclass(frozen=True, slots=True)
-class Footprint:
-    """The resources that the three processes of one system use together.
-
-    `disk_bytes_per_record`: growth of the data folders by the import, including logs and replicas, per record.
-    `idle_cpu_share`: share of one core without client calls.
-    """
-
-    system: str
-    records: int
-    resident_bytes: int
-    disk_bytes_per_record: float
-    idle_cpu_share: float

@@ -11,9 +11,11 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
+import ringhold
+
 SYNCS = 100
-TOOLS = ("h2load", "ghz", "etcd", "mongod", "mongos", "postgres")
-PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo", "psycopg")
+TOOLS = ("ghz", "etcd", "mongod", "postgres")
+PACKAGES = ("grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo", "psycopg")
 
 
 def describe_machine(folder: Path) -> dict[str, str]:
@@ -24,6 +26,7 @@ def describe_machine(folder: Path) -> dict[str, str]:
         "disk": f"one fdatasync takes {sync_ms(folder):.2f} ms",
         "system": f"{platform.system()} {platform.release()}",
         "python": f"{platform.python_implementation()} {platform.python_version()}",
+        "ringhold": ringhold.__version__,
         "sqlite": sqlite3.sqlite_version,
         **{tool: first_line([tool, "--version"]) for tool in TOOLS if shutil.which(tool)},
         **{package: version(package) for package in PACKAGES if is_installed(package)},

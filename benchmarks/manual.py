@@ -1,402 +1,299 @@
 """`python -m benchmarks.manual`: measures the figures of the manual, and rewrites their tables.
 
-It works in stages. Each writes its tables as soon as it has measured them, with the date and the versions.
+Each stage writes its table as soon as it ends, with the release and the machine. If one fails, the others still run.
 """
 
 import argparse
 import re
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import traceback
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
+from statistics import median
+from typing import NamedTuple, TypeAlias
 
 from ringhold.api.limits import MIB
 
-from . import backups, continuous_backups, memory, overload
-from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
+from . import backups, memory, overload
+from .__main__ import RESULTS, run_and_publish
 from .errors import BenchmarkFailed
-from .figures import Row, p50, p99, rate
+from .figures import Measure, Row, Run, cpu, p50, p99, rate
 from .machine import describe_machine
 from .plan import Plan
-from .report import Cell, Report, wide_console
+from .report import Report, wide_console
 from .rounds import Pace
-from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
+from .systems import ETCD, MONGODB, PEERS, POSTGRESQL, name_of
 from .tables import rounded, table
-from .versus import gateway, maintenance, scaling, transactions, unique, ycsb
-from .versus.comparison import SECURED, total_cpu
-from .versus.filters import FACTS as FILTER_FACTS
-from .versus.lookups import TICKETS
-from .versus.open_loop import PROCESSES
+from .versus import gateway, lookups, scaling
+from .versus.comparison import CLIENT_ROWS
 from .versus.plain_calls import REPEATED
 
+Machine: TypeAlias = Mapping[str, str]
+
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
-METHOD_PAGE = Path(__file__).parents[1] / "docs" / "internals" / "benchmarks.md"
 README = Path(__file__).parents[1] / "README.md"
-PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
-ENGINES = PLAN.engines
-UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128"))
-OURS = name_of("rocksdb")
-CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
-BUDGET_MIB = 512
-SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
-"""The beginnings of the titles of the facts that the page shows. The printed report has all."""
-SHORTCUT_ROUNDS = 9
-FOLLOW_ROUNDS = 16
-SYSTEMS = (name_of("sqlite"), OURS, OURS + BASELINE_SUFFIX, *PEERS)
-CURRENT_SYSTEMS = (name_of("sqlite"), OURS, *PEERS)
-HEADLINE_SYSTEMS = (name_of("sqlite"), OURS, ETCD, SHARDED, POSTGRESQL)
-HEADLINE_ROWS = ("get_64", "set_64", "unique_16", "filtered_page")
+PLAN = Plan(pace=Pace(rounds=3, run_s=2.0), kills=6)
+ENGINES = {"sqlite": "SQLite", "rocksdb": "RocksDB"}
+SYSTEMS = {name_of(engine): title for engine, title in ENGINES.items()} | {each: each for each in PEERS}
+"""The column title of each system."""
 PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
 """The server and the client of each other system."""
-FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
-YCSB_RUN_S_MIN = 3.0
-"""Shorter runs have too few updates for a p99."""
+
+COMPARISON_ROWS = frozenset(("get_1", "get_64", "set_1", "set_64", "page"))
+LOOKUP_ROWS = frozenset(("unique_16", "equality_1", "equality_16", lookups.FILTERED_PAGE))
+BUDGET_MIB = 512
+OVERLOAD_ROWS = {
+    "Writes, plain gRPC": overload.Trial("writes", "grpc", 3),
+    "Writes, one `AsyncClient`": overload.Trial("writes", "async", 3),
+    "Writes, 32 `AsyncClient`s": overload.Trial("writes", "many", 3),
+    "Queries, 32 `AsyncClient`s": overload.Trial("queries", "many", 3),
+}
+OVERLOAD_S = 4.0
+
+HEADLINE_SYSTEMS = (*ENGINES.values(), ETCD, POSTGRESQL)
+HEADLINE_ROWS = {
+    "Get, plain gRPC": ("gateway", gateway.ROWS["get"].title),
+    "Get, Python client": ("comparison", CLIENT_ROWS["get_64"][0]),
+    "Set, plain gRPC": ("gateway", gateway.ROWS["set"].title),
+    "Set, Python client": ("comparison", CLIENT_ROWS["set_64"][0]),
+    "Index lookup, plain gRPC": ("gateway", gateway.ROWS["index"].title),
+    "Index lookup, Python client": ("lookups", lookups.ROWS["equality_16"][0]),
+}
+"""The README's rows, each with the section and the row of the page that it repeats."""
 
 
-def rates(reports: Mapping[str, Report]) -> str:
-    """Single calls have only their latencies here, because the comparison has their rates."""
-    systems = [name_of(each) for each in ENGINES]
-    latencies = [[row.title, *(latency_cell(row, each) for each in systems)] for row in reports["unary"].rows]
-    import_and_first_export = reports["bulk"].rows[:2]
-    per_s = [
-        [row.title, *(rounded(row.median(each, rate)) for each in systems)]
-        for row in (*reports["batches"].rows, *import_and_first_export)
+def by_system(heading: str, rows: Sequence[Row], measures: Mapping[str, Measure]) -> str:
+    """A table with a column for each measure of each measured system. The keys of `measures` end the titles."""
+    measured = [each for each in SYSTEMS if any(each in row.runs for row in rows)]
+    columns = [(SYSTEMS[each] + suffix, each, measure) for suffix, measure in measures.items() for each in measured]
+    lines = [
+        [row.title, *(rounded(row.median(each, measure)) if each in row.runs else "" for _, each, measure in columns)]
+        for row in rows
     ]
-    return f"{table(['ms, p50 (p99)', *ENGINES], latencies)}\n\n{table(['records per s', *ENGINES], per_s)}"
+    return table([heading, *(title for title, _, _ in columns)], lines)
 
 
-def by_system(heading: str, rows: Sequence[Row], cell: Cell, systems: Sequence[str] = SYSTEMS) -> str:
-    """A table with a column for each of the systems that was measured."""
-    measured = [each for each in systems if any(each in row.runs for row in rows)]
-    titles = [each.replace(BASELINE_SUFFIX, ", earlier version") for each in measured]
-    lines = [[row.title, *(cell(row, each) if each in row.runs else "" for each in measured)] for row in rows]
-    return table([heading, *titles], lines)
-
-
-def comparison(rows: Sequence[Row], systems: Sequence[str] = SYSTEMS) -> str:
-    """Only rates. With their ratios, the table would be wider than the site."""
-    return by_system("Per second", rows, lambda row, system: rounded(row.median(system, rate)), systems)
-
-
-def latency_cell(row: Row, system: str) -> str:
-    return f"{rounded(row.median(system, p50))} ({rounded(row.median(system, p99))})"
-
-
-def cpu_cell(row: Row, system: str) -> str:
-    """Idle work is included, so fractions of a microsecond per record are noise."""
-    cpu_us = row.median(system, maintenance.cpu_us)
-    return rounded(cpu_us) if cpu_us >= 1 else "< 1"
-
-
-def ycsb_section(rows: Sequence[Row], stored: int) -> str:
-    return (
-        "### Latency under web workloads (YCSB)\n\n"
-        f"{PROCESSES} processes read and update {stored:,} JSON records at a fixed total rate (stage `ycsb`).\n"
-        "Updates are 50 % of the calls in workload A, and 5 % in B. A latency counts from when the call was due,\n"
-        "so it keeps growing if a system cannot sustain the rate.\n\n"
-    ) + by_system("ms, p50 (p99)", rows, latency_cell, CURRENT_SYSTEMS)
-
-
-def maintenance_section(rows: Sequence[Row], stored: int) -> str:
-    return (
-        "## CPU cost of loads, scrubs and index builds\n\n"
-        f"One server of each system holds {stored:,} JSON records of 500 bytes with three indexes, and builds and\n"
-        "drops a fourth (stage `maintenance`). In place of a scrub, MongoDB runs `validate` and PostgreSQL amcheck.\n\n"
-    ) + by_system("Server CPU per record, µs", rows, cpu_cell, CURRENT_SYSTEMS)
-
-
-def headline(rows: Sequence[Row]) -> str:
-    """The table of the README. Empty unless all its rows and systems were measured."""
-    shown = [row for row in rows if row.name in HEADLINE_ROWS]
-    is_complete = len(shown) == len(HEADLINE_ROWS) and set(HEADLINE_SYSTEMS) <= shown[0].runs.keys()
-    return comparison(shown, HEADLINE_SYSTEMS) if is_complete else ""
-
-
-def secured(rows: Sequence[Row]) -> str:
-    measured = [row for row in rows if {SECURED, OURS} <= row.runs.keys()]
-    lines = [[row.title, f"{row.ratio(SECURED, OURS, total_cpu):.2f}"] for row in measured]
-    return table(["CPU with TLS and a token ÷ without", "nodes and client"], lines) if lines else ""
-
-
-def figures_and_facts(report: Report, heading: str) -> str:
-    figures = [[each.title, f"{each.value:.2f} {each.unit}"] for each in report.figures]
-    facts = [[title, text] for title, text in report.facts.items() if title.startswith(SHOWN_FACTS)]
-    return table(["", heading], [*figures, *facts])
-
-
-def unique_table(rows: Sequence[Row]) -> str:
-    engines = [each.removeprefix("Ringhold, ") for each in unique.cpu_ratios(rows[0])]
-    lines = [[row.title, *map(rounded, unique.cpu_ratios(row).values())] for row in rows]
-    return table(["CPU of the nodes, unique ÷ plain index", *engines], lines)
+def cpu_us(run: Run) -> float:
+    return 1000 * cpu(run)
 
 
 def gateway_tables(rows: Sequence[Row]) -> str:
-    """Rates with many calls in flight, and the latencies of one caller. Only the printed report has the baseline."""
-    secured_name = gateway.secured_name_of("rocksdb")
-    renamed = [replace(row, runs={OURS: row.runs[secured_name]}) if secured_name in row.runs else row for row in rows]
+    """Rates and CPU times with many calls in flight, and the latencies of one caller."""
+    ours, secured = name_of("rocksdb"), gateway.secured_name_of("rocksdb")
+    renamed = [replace(row, runs={ours: row.runs[secured]}) if secured in row.runs else row for row in rows]
     concurrent = [row for row in renamed if gateway.ROWS[row.name].in_flight > 1]
     single = [row for row in renamed if gateway.ROWS[row.name].in_flight == 1]
-    heading = f"Per second, {gateway.IN_FLIGHT} in flight (server CPU per call, µs)"
-    rates_and_cpu = by_system(heading, concurrent, rate_and_cpu_cell, CURRENT_SYSTEMS)
-    return f"{rates_and_cpu}\n\n{by_system('ms, p50 (p99)', single, latency_cell, CURRENT_SYSTEMS)}"
-
-
-def rate_and_cpu_cell(row: Row, system: str) -> str:
-    return f"{rounded(row.median(system, rate))} ({rounded(row.median(system, maintenance.cpu_us))})"
+    rates = by_system(f"{gateway.IN_FLIGHT} in flight", concurrent, {", per s": rate, ", CPU µs": cpu_us})
+    latencies = by_system("Latency, ms", single, {", p50": p50, ", p99": p99})
+    return f"{rates}\n\n{latencies}"
 
 
 def repetitions(report: Report) -> str:
     """A paragraph about the runs that were repeated because calls failed, or nothing."""
-    count = sum(title.startswith(REPEATED) and BASELINE_SUFFIX not in title for title in report.facts)
+    count = sum(title.startswith(REPEATED) for title in report.facts)
     return f"\n\nRuns that were repeated because calls failed: {count}." if count else ""
 
 
-def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
-    values = {figure.name: figure.value for figure in report.figures}
-    for name, title in titles.items():
-        yield [title, *(rounded(values[f"{name}_{each}"]) for each in ENGINES)]
+def overload_table(runs: Mapping[str, Sequence[overload.OverloadRun]]) -> str:
+    """`runs` has the rounds of each row."""
+    lines = []
+    for title, rounds in runs.items():
+        goodputs = [100 * run.goodput for run in rounds]
+        shares = [f"{pick(goodputs):.0f}" for pick in (median, min, max)]
+        refusal_s = median(overload.quantile(run.refusals_s, 0.99) for run in rounds)
+        lines.append([title, *shares, rounded(1000 * refusal_s) if refusal_s else ""])
+    header = ["", "Goodput, %", "Lowest round", "Highest round", "p99 of refusals, ms"]
+    return table(header, lines) + overload_faults(list(chain(*runs.values())))
 
 
-def failover(reports: Mapping[str, Report]) -> str:
-    titles = {
-        "failover_median": f"seconds until writes resume, median of {PLAN.kills} kills",
-        "failover_worst": "seconds until writes resume, worst case",
-        "failover_failures": "failed writes of a `Client`",
-    }
-    starts = {
-        "start": "seconds until a new cluster is ready",
-        "local_start": "seconds until a new `LocalCluster` of one node has stored a record",
-    }
-    start = figure_rows(reports["lifecycle"], starts)
-    return table(["", *ENGINES], [*figure_rows(reports["failover"], titles), *start])
+def overload_faults(runs: Sequence[overload.OverloadRun]) -> str:
+    """A paragraph about anything worse than refused requests, or nothing."""
+    errors = sum((run.errors for run in runs), Counter())
+    faults = [f"{count:,} calls failed with `{reason}`." for reason, count in errors.items()]
+    if elections := sum(run.elections for run in runs):
+        faults.append(f"Leader changes: {elections}.")
+    if any(run.recovery_s > overload.RECOVERY_GIVE_UP_S for run in runs):
+        faults.append(f"Latency was still high {overload.RECOVERY_GIVE_UP_S:g} s after a load.")
+    return f"\n\n{' '.join(faults)}" if faults else ""
 
 
-def overload_table(runs: overload.Runs) -> str:
-    rows = []
-    for workload, caller in dict.fromkeys(key[:2] for key in runs):
-        both = [runs[workload, caller, factor] for factor in overload.FACTORS]
-        refusals = (rounded(1000 * overload.quantile(run.refusals_s, 0.99)) for run in both)
-        shares = [*(run.goodput for run in both), *(run.worst_second for run in both)]
-        rows.append([f"{workload}, {CALLER_NAMES[caller]}", *(f"{100 * each:.0f} %" for each in shares), *refusals])
-    columns = ("goodput at {} times", "worst second at {} times", "p99 of refusals at {} times, ms")
-    header = [column.format(factor) for column in columns for factor in overload.FACTORS]
-    return f"{table(['', *header], rows)}\n\n{overload_remarks(runs)}"
-
-
-def overload_remarks(runs: overload.Runs) -> str:
-    """Each fault has the name of its load."""
-    named = {f"{work}, {CALLER_NAMES[caller]}, {factor:g} times": run for (work, caller, factor), run in runs.items()}
-    errors = [f"{count:,} `{reason}` ({name})" for name, run in named.items() for reason, count in run.errors.items()]
-    last = max(named, key=lambda name: named[name].recovery_s)
-    if (recovery_s := named[last].recovery_s) > overload.RECOVERY_GIVE_UP_S:
-        recovery = f"still not normal {overload.RECOVERY_GIVE_UP_S:g}"
-    else:
-        recovery = f"normal at most {rounded(recovery_s)}"
-    return (
-        f"Leaderships lost: {sum(run.elections for run in runs.values())}. "
-        f"The slowest call took {max(run.slowest_s for run in runs.values()):.1f} s. "
-        f"Latency was {recovery} s after a load ({last}).\n"
-        f"Errors other than `OVERLOADED`: {'; '.join(errors) or 'none'}."
-    )
-
-
-def memory_table(reports: Mapping[str, Report]) -> str:
-    idle = figure_rows(reports["lifecycle"], {"idle_memory": "idle, MB"})  # `scaling` has its CPU time
-    peaks = [f"{memory.highest_peak_bytes(each, BUDGET_MIB, seconds=3.0) // MIB}" for each in ENGINES]
-    return table(["one node", *ENGINES], [*idle, [f"peak with a budget of {BUDGET_MIB} MiB, MiB", *peaks]])
-
-
-def origin(machine: Mapping[str, str], reports: Iterable[Report] = (), tools: Iterable[str] = ()) -> str:
-    """When and on what a table was measured, with the versions of the other systems that are in it."""
-    versions = [machine["python"], f"grpcio {machine['grpcio']}"]
-    systems = {system for report in reports for row in report.rows for system in row.runs}
-    for name, (tool, client) in PROGRAMS.items():
-        if any(name in system for system in systems):
-            versions.append(f"{name} {version_in(machine[tool])} with {client} {machine[client]}")
-    versions += [f"{tool} {version_in(machine[tool])}" for tool in tools]
-    hardware = f"{machine['processor']}, {machine['memory']}; {machine['disk']}"
-    return f"Measured on {time.strftime('%Y-%m-%d')}: {hardware}; {', '.join(versions)}."
+def stamp(machine: Machine, needs: Iterable[str]) -> str:
+    """The release, the machine, and the versions of the other systems that a stage needs."""
+    versions = [machine["python"]]
+    versions += [f"{name} {version_in(machine[tool])}" for name, (tool, _) in PROGRAMS.items() if tool in needs]
+    processor = re.sub(r"\((R|TM)\)| Processor", "", machine["processor"])
+    return f"Measured with Ringhold {machine['ringhold']} on {processor}; {', '.join(versions)}."
 
 
 def version_in(text: str) -> str:
     return re.search(r"\d+(\.\d+)+", text)[0]
 
 
-def with_sections(page: str, sections: Mapping[str, str]) -> str:
-    r"""The page with new text between the marks of each section. Raises BenchmarkFailed if it lacks one.
+def split_at(page: str, name: str) -> tuple[str, str, str]:
+    """The text before a section's content, the content, and the rest. Raises BenchmarkFailed."""
+    before, mark, rest = page.partition(f"<!-- measured: {name} -->\n")
+    content, end, after = rest.partition("<!-- end -->")
+    if not end:
+        raise BenchmarkFailed(f"the page has no section {name}")
+    return before + mark, content, end + after
 
-    >>> with_sections("a\n<!-- measured: x -->\nold\n<!-- end -->\nb", {"x": "new"})
-    'a\n<!-- measured: x -->\n\nnew\n\n<!-- end -->\nb'
+
+def write(page: Path, name: str, text: str) -> None:
+    """Replace the content of a section. Raises BenchmarkFailed."""
+    before, _, after = split_at(page.read_text(), name)
+    page.write_text(f"{before}\n{text}\n\n{after}")
+
+
+def rates_in(section: str, title: str) -> dict[str, str]:
+    r"""The rates of one row in a section's first table, by system.
+
+    >>> rates_in("| | etcd, per s | etcd, CPU µs |\n|---|--:|--:|\n| Get | 10 | 5 |", "Get")
+    {'etcd': '10'}
     """
-    for name, text in sections.items():
-        before, mark, rest = page.partition(f"<!-- measured: {name} -->\n")
-        _, end, after = rest.partition("<!-- end -->")
-        if not end:
-            raise BenchmarkFailed(f"the page has no section {name}")
-        page = f"{before}{mark}\n{text}\n\n{end}{after}"
-    return page
+    lines = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
+    header, *rows = ([cell.strip() for cell in line] for line in lines)
+    cells = next(row for row in rows if row[0] == title)
+    columns = [each.removesuffix(", per s") for each in header]
+    return {column: cell for column, cell in zip(columns, cells, strict=True) if column in HEADLINE_SYSTEMS}
 
 
-def measure(name: str, plan: Plan, machine: Mapping[str, str]) -> Report:
+def headline(page: str) -> str:
+    """The README's table. It is copied from the page, because its rows come from stages that may run separately."""
+    lines, stamps = [], []
+    for title, (name, row) in HEADLINE_ROWS.items():
+        _, section, _ = split_at(page, name)
+        rates = rates_in(section, row)
+        lines.append([title, *(rates.get(each, "") for each in HEADLINE_SYSTEMS)])
+        stamps.append(re.search(r"Measured with Ringhold (.+) on (.+?);", section).groups())
+    releases, machines = (" and ".join(dict.fromkeys(each)) for each in zip(*stamps, strict=True))
+    titles = [f"Ringhold, {each}" if each in ENGINES.values() else each for each in HEADLINE_SYSTEMS]
+    return f"{table(['Per second', *titles], lines)}\n\nMeasured with Ringhold {releases} on {machines}."
+
+
+def measure(name: str, plan: Plan, machine: Machine) -> Report:
     """Raises BenchmarkFailed."""
-    report = Report(name, "python -m benchmarks.manual", machine)
+    report = Report(name, f"python -m benchmarks.manual {name}", machine)
     if not run_and_publish(name, plan, report, wide_console()):
         raise BenchmarkFailed(f"the table {name} could not be measured")
     return report
 
 
-def write(page: Path, sections: Mapping[str, str], footer: str = "") -> None:
-    """A section without text stays as it is. Raises BenchmarkFailed."""
-    texts = {name: f"{text}\n\n{footer}".rstrip() for name, text in sections.items() if text}
-    page.write_text(with_sections(page.read_text(), texts))
-    print(f"written to {page}: {', '.join(texts)}")
+def gateway_stage(machine: Machine) -> str:
+    report = measure("gateway", PLAN, machine)
+    return gateway_tables(report.rows) + repetitions(report)
 
 
-def at_least(pace: Pace, lowest: Pace) -> Pace:
-    return Pace(max(pace.rounds, lowest.rounds), max(pace.run_s, lowest.run_s))
+def comparison_stage(machine: Machine) -> str:
+    report = measure("comparison", replace(PLAN, rows=COMPARISON_ROWS), machine)
+    return by_system("Per second", report.rows, {"": rate})
 
 
-def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("comparison", plan, machine)
-    write(PAGE, {"comparison": comparison(report.rows)}, origin(machine, [report]))
-    write(PAGE, {"secured": secured(report.rows)}, origin(machine))
-    lookups = measure("lookups", replace(plan, stored=plan.stored and min(plan.stored, TICKETS)), machine)
-    write(PAGE, {"lookups": comparison(lookups.rows)}, origin(machine, [lookups]))
-    write(README, {"headline": headline([*report.rows, *lookups.rows])})
+def lookups_stage(machine: Machine) -> str:
+    report = measure("lookups", replace(PLAN, rows=LOOKUP_ROWS), machine)
+    return by_system("Per second", report.rows, {"": rate})
 
 
-def ycsb_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    pace = Pace(plan.pace.rounds, max(plan.pace.run_s, YCSB_RUN_S_MIN))
-    report = measure("ycsb", replace(plan, pace=pace), machine)
-    write(PAGE, {"ycsb": ycsb_section(report.rows, plan.stored or ycsb.RECORDS)}, origin(machine, [report]))
+def transactions_stage(machine: Machine) -> str:
+    report = measure("transactions", PLAN, machine)
+    return by_system("Per second", report.rows, {"": rate})
 
 
-def maintenance_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("maintenance", plan, machine)
-    section = maintenance_section(report.rows, plan.stored or maintenance.RECORDS)
-    write(PAGE, {"maintenance": section}, origin(machine, [report]))
-
-
-def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    """Only the default engine, unless the plan names others: each load takes minutes."""
-    report = measure("filters", replace(plan, systems=plan.systems or ("sqlite", "mongodb")), machine)
-    bystanders = replace(report, figures=[])
-    sums = [row for row in report.rows if row.name != "filtered_page"]  # the table of lookups has its rate
-    tables = f"{comparison(sums)}\n\n{figures_and_facts(bystanders, 'Result')}"
-    write(PAGE, {"filters": tables}, origin(machine, [report]))
-
-
-def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("scaling", replace(plan, pace=at_least(plan.pace, scaling.PACE)), machine)
+def scaling_stage(machine: Machine) -> str:
+    report = measure("scaling", replace(PLAN, pace=scaling.PACE), machine)
     idle = [each.value for each in report.figures if each.name == "idle"]
     remark = f"An idle node uses {rounded(min(idle))} to {rounded(max(idle))} % of a core."
-    write(PAGE, {"scaling": f"{report.summary}\n\n{remark}{repetitions(report)}"}, origin(machine))
+    return f"{report.summary}\n\n{remark}{repetitions(report)}"
 
 
-def partitions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("partitions", replace(plan, pace=at_least(plan.pace, scaling.PACE)), machine)
-    write(PAGE, {"partitions": report.summary}, origin(machine))
+def partitions_stage(machine: Machine) -> str:
+    return measure("partitions", PLAN, machine).summary
 
 
-def gateway_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("gateway", replace(plan, pace=at_least(plan.pace, gateway.PACE)), machine)
-    footer = origin(machine, tools=["etcd"])
-    write(PAGE, {"gateway": gateway_tables(report.rows) + repetitions(report)}, footer)
+def failover_stage(machine: Machine) -> str:
+    values = {figure.name: figure.value for figure in measure("failover", PLAN, machine).figures}
+    titles = {
+        "median": f"Seconds until writes resume, median of {PLAN.kills} kills",
+        "worst": "Seconds until writes resume, worst case",
+        "failures": "Failed writes of a client",
+    }
+    lines = [
+        [title, *(rounded(values[f"failover_{name}_{engine}"]) for engine in ENGINES)] for name, title in titles.items()
+    ]
+    return table(["", *ENGINES.values()], lines)
 
 
-def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"declared": figures_and_facts(measure("declared", plan, machine), "rocksdb")}, origin(machine))
+def memory_stage(_: Machine) -> str:
+    idle = [str(memory.idle_bytes(each) // MIB) for each in ENGINES]
+    peaks = [str(memory.highest_peak_bytes(each, BUDGET_MIB, PLAN.pace.run_s) // MIB) for each in ENGINES]
+    lines = [["Idle", *idle], [f"Peak with a budget of {BUDGET_MIB} MiB", *peaks]]
+    return table(["One node, MiB", *ENGINES.values()], lines)
 
 
-def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    rows = frozenset(transactions.ROWS) - {"set_1"}  # the comparison has the rate of Sets
-    report = measure("transactions", replace(plan, rows=rows), machine)
-    write(PAGE, {"transactions": comparison(report.rows)}, origin(machine, [report]))
+def backup_stage(_: Machine) -> str:
+    return backups.cost_table(backups.RECORDS)
 
 
-def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"unique": unique_table(measure("unique", plan, machine).rows)}, origin(machine))
+def overload_stage(_: Machine) -> str:
+    runs = overload.run([*OVERLOAD_ROWS.values()] * PLAN.pace.rounds, OVERLOAD_S)
+    return overload_table({title: runs[at :: len(OVERLOAD_ROWS)] for at, title in enumerate(OVERLOAD_ROWS)})
 
 
-def shortcuts_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    report = measure("shortcuts", replace(plan, pace=Pace(SHORTCUT_ROUNDS, plan.pace.run_s)), machine)
-    gains = [[each.title, f"{each.value:.2f}"] for each in report.figures]
-    write(METHOD_PAGE, {"shortcuts": table(["", "CPU without ÷ with"], gains)}, origin(machine))
+class Stage(NamedTuple):
+    """Measures the section of its name. `needs` are programs and packages."""
+
+    run: Callable[[Machine], str]
+    needs: Sequence[str] = ("rocksdict",)
 
 
-def rates_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    alone = replace(plan, ringhold_only=True, baseline=None)
-    plans = {"unary": replace(alone, rows=UNARY_ROWS), "batches": alone}
-    plans["bulk"] = replace(alone, pace=Pace(rounds=1, run_s=1.0))
-    reports = {name: measure(name, each, machine) for name, each in plans.items()}
-    write(PAGE, {"rates": rates(reports)}, origin(machine))
-
-
-def lifecycle_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    reports = {name: measure(name, plan, machine) for name in ("lifecycle", "failover")}
-    write(PAGE, {"failover": failover(reports), "memory": memory_table(reports)}, origin(machine))
-
-
-def overload_stage(_: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"overload": overload_table(overload.run(overload.parse_arguments([])))}, origin(machine))
-
-
-def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    rows = backups.cost_rows(plan.stored or backups.RECORDS)
-    write(PAGE, {"backup": table(["", backups.ENGINE], rows)}, origin(machine))
-
-
-def follow_stage(_plan: Plan, machine: Mapping[str, str]) -> None:
-    write(PAGE, {"follow": table(["", backups.ENGINE], continuous_backups.follow_rows(FOLLOW_ROUNDS))}, origin(machine))
-
-
-def move_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    rows = continuous_backups.move_rows(plan.stored or backups.RECORDS)
-    write(PAGE, {"move": table(["32 partitions on sqlite to 128 on rocksdb", ""], rows)}, origin(machine))
-
-
-STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
-    "comparison": (comparison_stage, {"h2load", "rocksdict", *FOR_PEERS}),
-    "ycsb": (ycsb_stage, {"rocksdict", *FOR_PEERS}),
-    "maintenance": (maintenance_stage, {"rocksdict", *PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL]}),
-    "filters": (filters_stage, {"mongod", "pymongo"}),
-    "gateway": (gateway_stage, {"ghz", "etcd", "rocksdict"}),
-    "scaling": (scaling_stage, {"ghz", "rocksdict"}),
-    "partitions": (partitions_stage, {"rocksdict"}),
-    "declared": (declared_stage, {"rocksdict"}),
-    "transactions": (transactions_stage, {"rocksdict", *FOR_PEERS}),
-    "unique": (unique_stage, {"rocksdict"}),
-    "backup": (backup_stage, {"rocksdict"}),
-    "follow": (follow_stage, {"rocksdict"}),
-    "move": (move_stage, {"rocksdict"}),
-    "shortcuts": (shortcuts_stage, {"h2load"}),
-    "rates": (rates_stage, {"h2load", "rocksdict"}),
-    "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),
-    "overload": (overload_stage, set()),
+WITH_PEERS = ("rocksdict", *chain(*PROGRAMS.values()))
+STAGES = {
+    "gateway": Stage(gateway_stage, ("rocksdict", "ghz", "etcd")),
+    "comparison": Stage(comparison_stage, WITH_PEERS),
+    "lookups": Stage(lookups_stage, WITH_PEERS),
+    "transactions": Stage(transactions_stage, WITH_PEERS),
+    "scaling": Stage(scaling_stage, ("rocksdict", "ghz")),
+    "partitions": Stage(partitions_stage),
+    "failover": Stage(failover_stage),
+    "memory": Stage(memory_stage),
+    "backup": Stage(backup_stage),
+    "overload": Stage(overload_stage, ()),
 }
-"""Each stage, with the programs and packages that it needs."""
+
+
+def run_stages(names: Sequence[str], machine: Machine) -> list[str]:
+    """Measure and write each stage. Returns the names of those that failed."""
+    failed = []
+    for name in names:
+        stage, began = STAGES[name], time.monotonic()
+        try:
+            text = f"{stage.run(machine)}\n\n{stamp(machine, stage.needs)}"
+            print(f"{text}\n\n{name} took {time.monotonic() - began:.0f} s", flush=True)
+            write(PAGE, name, text)
+            write(README, "headline", headline(PAGE.read_text()))
+        except Exception:  # the clients of four systems raise their own errors, and none may cost the later stages
+            traceback.print_exc()
+            failed.append(name)
+    return failed
 
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.manual", description=__doc__)
     parser.add_argument("stages", nargs="*", metavar="STAGE", help=f"any of {', '.join(STAGES)} (default: all)")
-    add_shared_options(parser)
-    found = parser.parse_args(arguments)
-    if unknown := set(found.stages) - STAGES.keys():
+    names = parser.parse_args(arguments).stages or list(STAGES)
+    if unknown := set(names) - STAGES.keys():
         parser.error(f"no such stage: {', '.join(sorted(unknown))}")
     RESULTS.mkdir(exist_ok=True)
-    machine, stages = describe_machine(RESULTS), [STAGES[name] for name in found.stages or STAGES]
-    try:
-        if missing := {each for _, needs in stages for each in needs} - machine.keys():
-            raise BenchmarkFailed(f"{', '.join(sorted(missing))} not installed: run make system-tools bench-tools")
-        for stage, _ in stages:
-            stage(with_shared_options(PLAN, found), machine)
-    except BenchmarkFailed as error:
-        print(f"manual: {error}", file=sys.stderr)
+    machine = describe_machine(RESULTS)
+    if missing := {each for name in names for each in STAGES[name].needs} - machine.keys():
+        print(f"manual: {', '.join(sorted(missing))} not installed: run make performance", file=sys.stderr)
         return 1
-    return 0
+    if failed := run_stages(names, machine):
+        print(f"manual: these stages failed: {' '.join(failed)}", file=sys.stderr)
+    return int(bool(failed))
 
 
 if __name__ == "__main__":

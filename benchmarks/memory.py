@@ -43,6 +43,7 @@ VALUE = b'{"kind":"x","other":"x","note":"%s"}' % b64encode(Random(1).randbytes(
 DEADLINE_S, PAUSE_S = 10.0, 0.1
 OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
 WATCHES_BEGIN_S, SETTLE_S_MAX = 2.0, 20.0
+IDLE_S = 3.0
 
 
 def key(number: int) -> bytes:
@@ -228,6 +229,14 @@ def take_peak_bytes(server: Server) -> int:
     (peak_kib,) = re.findall(r"VmHWM:\s+(\d+)", (folder / "status").read_text())
     (folder / "clear_refs").write_text("5")
     return int(peak_kib) * 1024
+
+
+def idle_bytes(engine: str) -> int:
+    """The resident size of the largest node of a new, empty cluster. Raises BenchmarkFailed."""
+    with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as run, Cluster(Path(run), engine) as cluster:
+        cluster.wait_until_ready()
+        time.sleep(IDLE_S)
+        return max(server.resident_bytes() for server in cluster.servers)
 
 
 async def measure(cluster: Cluster, seconds: float, only: str) -> int:

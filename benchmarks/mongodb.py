@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .errors import BenchmarkFailed
-from .servers import HOST, NODES, READY_TIMEOUT_S, Servers, free_ports
+from .servers import HOST, NODES, READY_TIMEOUT_S, Servers
 
 REPLICA_SET = "bench"
 COMMON_FLAGS = (
@@ -25,8 +25,8 @@ ELECTION_TIMEOUT_MS = 3_600_000
 """The primary stays while the benchmark has suspended the members."""
 
 
-def is_installed(program: str = "mongod") -> bool:
-    return shutil.which(program) is not None and find_spec("pymongo") is not None
+def is_installed() -> bool:
+    return shutil.which("mongod") is not None and find_spec("pymongo") is not None
 
 
 class MongoDbServers(Servers):
@@ -35,31 +35,17 @@ class MongoDbServers(Servers):
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
         super().__init__(folder, [member_command(folder, number, port) for number, port in enumerate(ports[:NODES])])
 
-    def join(self) -> None:
-        """Start an empty member, and add it to the replica set. Raises BenchmarkFailed."""
-        number = len(self.servers)
-        self._commands.append(member_command(self.folder, number, *free_ports(1)))
-        self.servers.append(self._start(number))
-        super().wait_until_ready()
-        configuration = command_at(self.addresses[0], "replSetGetConfig")["config"]
-        configuration["version"] += 1
-        configuration["members"].append({"_id": number, "host": self.addresses[number], "priority": 0})
-        command_at(self.addresses[0], "replSetReconfig", configuration)
-
     def wait_until_ready(self) -> None:
         """Form the replica set if it is new, and wait for a primary and two secondaries. Raises BenchmarkFailed."""
         super().wait_until_ready()
-        wait_for_primary(REPLICA_SET, self.addresses)
+        wait_for_primary(self.addresses)
 
     def restart_all(self) -> None:
-        self.shut_down()
+        shut_down(self.addresses)
         super().restart_all()
 
-    def shut_down(self) -> None:
-        shut_down(self.addresses)
 
-
-def wait_for_primary(name: str, addresses: Sequence[str]) -> None:
+def wait_for_primary(addresses: Sequence[str]) -> None:
     """Make the first member of a replica set its primary, and wait for the secondaries. Raises BenchmarkFailed."""
     from pymongo.errors import OperationFailure
 
@@ -68,7 +54,7 @@ def wait_for_primary(name: str, addresses: Sequence[str]) -> None:
         raise BenchmarkFailed("this mongod is a debug build, which is slower than a user's: run make mongodb-tools")
     members = [{"_id": at, "host": host, "priority": int(host == first)} for at, host in enumerate(addresses)]
     settings = {"electionTimeoutMillis": ELECTION_TIMEOUT_MS}
-    configuration = {"_id": name, "members": members, "settings": settings}
+    configuration = {"_id": REPLICA_SET, "members": members, "settings": settings}
     deadline, refusal = time.monotonic() + READY_TIMEOUT_S, None
     while time.monotonic() < deadline:
         try:
@@ -97,13 +83,10 @@ def shut_down(addresses: Sequence[str]) -> None:
         list(threads.map(end, addresses))
 
 
-def member_command(
-    folder: Path, number: int, port: int, name: str = REPLICA_SET, sets: int = 1
-) -> tuple[str, list[str]]:
-    """A member of the replica set `name`. Several `sets` together have the cache of one."""
+def member_command(folder: Path, number: int, port: int) -> tuple[str, list[str]]:
     path = folder / f"mongod-{number}"
     path.mkdir(parents=True, exist_ok=True)
-    flags = {"replSet": name, "port": port, "dbpath": path, "wiredTigerCacheSizeGB": round(CACHE_GB / sets, 2)}
+    flags = {"replSet": REPLICA_SET, "port": port, "dbpath": path, "wiredTigerCacheSizeGB": CACHE_GB}
     return f"{HOST}:{port}", ["mongod", *COMMON_FLAGS, *(f"--{flag}={value}" for flag, value in flags.items())]
 
 

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from itertools import count
+from itertools import count, product
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
@@ -131,8 +131,12 @@ class OverloadRun:
         )
 
 
-Runs = dict[tuple[str, str, float], OverloadRun]
-"""By workload, caller and factor."""
+class Trial(NamedTuple):
+    """One load: a workload, sent by a caller at a multiple of the capacity."""
+
+    workload: str
+    caller: str
+    factor: float
 
 
 def quantile(values: Sequence[float], share: float) -> float:
@@ -238,29 +242,26 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     )
 
 
-async def measure(cluster: Cluster, token: str, options: argparse.Namespace) -> Runs:
-    """Print a line for each run."""
-    runs = {}
+async def measure(cluster: Cluster, token: str, trials: Sequence[Trial], seconds: float) -> list[OverloadRun]:
+    """Run the trials in order, and print the result of each."""
+    runs = []
     numbers = count(KEYS)  # lower numbers would rewrite the loaded values, which takes half the time
     addresses = cluster.addresses
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
-        for workload in options.workloads:
-            for caller in options.callers:
-                # Ringhold's clients merge pages themselves, so the nodes complete more of their queries.
-                reference = caller.replace("many", "async") if workload == "queries" else "grpc"
-                async with CALLERS[reference](addresses, token) as send:  # again for each caller: the capacity drifts
-                    baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
-                print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
-                for factor in options.factors:
-                    async with CALLERS[caller](addresses, token) as send:
-                        load = Load(send, workload, numbers, cluster.cpu_s)
-                        for _ in range(3 * MANY_CLIENTS if caller == "many" else 3):  # they connect
-                            await load.one()
-                        await load.wait_for_rest()
-                        found = await overload(load, baseline, factor, options.seconds, admin)
-                    runs[workload, caller, factor] = found
-                    print(f"  {caller:8} {found}", flush=True)
-                    gc.collect()
+        for workload, caller, factor in trials:
+            # Ringhold's clients merge pages themselves, so the nodes complete more of their queries.
+            reference = caller.replace("many", "async") if workload == "queries" else "grpc"
+            async with CALLERS[reference](addresses, token) as send:  # again for each trial: the capacity drifts
+                baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
+            print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
+            async with CALLERS[caller](addresses, token) as send:
+                load = Load(send, workload, numbers, cluster.cpu_s)
+                for _ in range(3 * MANY_CLIENTS if caller == "many" else 3):  # they connect
+                    await load.one()
+                await load.wait_for_rest()
+                runs.append(await overload(load, baseline, factor, seconds, admin))
+            print(f"  {caller:8} {runs[-1]}", flush=True)
+            gc.collect()
     return runs
 
 
@@ -290,14 +291,16 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
-def run(options: argparse.Namespace) -> Runs:
+def run(
+    trials: Sequence[Trial], seconds: float, engine: str = "sqlite", source: Path | None = None
+) -> list[OverloadRun]:
     """The nodes get the first core, this process the last."""
     cores = os.sched_getaffinity(0)
     with ExitStack() as stack:
         stack.callback(os.sched_setaffinity, 0, cores)
         os.sched_setaffinity(0, [min(cores)])
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        cluster = stack.enter_context(Cluster(folder, options.engine, options.source))
+        cluster = stack.enter_context(Cluster(folder, engine, source))
         os.sched_setaffinity(0, [max(cores)])
         cluster.wait_until_ready()
         with Client(cluster.addresses, timeout=60) as client:
@@ -310,8 +313,15 @@ def run(options: argparse.Namespace) -> Runs:
         gc.disable()  # a collection would count as latency
         stack.callback(gc.enable)
         with busy_core():
-            return asyncio.run(measure(cluster, token, options))
+            return asyncio.run(measure(cluster, token, trials, seconds))
+
+
+def main(arguments: Sequence[str]) -> int:
+    options = parse_arguments(arguments)
+    trials = [Trial(*each) for each in product(options.workloads, options.callers, options.factors)]
+    runs = run(trials, options.seconds, options.engine, options.source)
+    return int(not all(each.is_on_target for each in runs))
 
 
 if __name__ == "__main__":
-    sys.exit(not all(each.is_on_target for each in run(parse_arguments(sys.argv[1:])).values()))
+    sys.exit(main(sys.argv[1:]))

@@ -34,9 +34,6 @@ class Plan:
     stored: int | None = None
     """Records in the stores of the tables that load some. If None, each has its default."""
 
-    replicas: int = 1
-    """The servers of each system in the table `maintenance`."""
-
     keep: Path | None = None
     """A folder in which the loaded stores of the comparison stay for later runs."""
 
@@ -44,20 +41,8 @@ class Plan:
     """The rows to measure. If empty, all rows are measured."""
 
     pace: Pace = FULL_PACE
-    records: int = 50_000
-    """Records imported to measure the disk space per record."""
 
-    matches: int = 100_000
-    """Records imported to measure pages and imports."""
-
-    idle_s: float = 30.0
-    starts: int = 5
     kills: int = 50
-
-    def with_default_peers(self, peers: Sequence[str]) -> "Plan":
-        """The plan for a table that measures only these other systems, unless the plan names its own."""
-        others = () if self.ringhold_only else peers
-        return replace(self, systems=self.systems or (*self.engines, *others))
 
     def includes(self, row: str) -> bool:
         return not self.rows or row in self.rows
@@ -71,7 +56,7 @@ class Plan:
 def quick(plan: Plan) -> Plan:
     """The plan with fewer, shorter rounds and less data. The figures are not reliable."""
     pace = Pace(rounds=2, run_s=0.7)
-    return replace(plan, pace=pace, stored=20_000, records=5_000, matches=10_000, idle_s=5.0, starts=2, kills=3)
+    return replace(plan, pace=pace, stored=20_000, kills=3)
 
 
 def clone(text: str) -> Path:

@@ -47,9 +47,6 @@ class Postmaster(Server):
             if psutil.Process(self.process.pid).cpu_times()[2:4] == parent[2:4]:
                 return sum(sum(times[:4]) for times in (parent, *children))
 
-    def resident_bytes(self) -> int:
-        return sum(memory.pss for memory in self._of_each("memory_full_info"))  # shared buffers count once
-
     def send_signal(self, number: int) -> None:
         if number != signal.SIGKILL:
             self._of_each("send_signal", number)
@@ -71,15 +68,14 @@ class Postmaster(Server):
 
 
 class PostgreSqlServers(Servers):
-    """One for each port, up to three, with the primary first. Raises BenchmarkFailed if their folders can't be made."""
+    """The first server is the primary. Raises BenchmarkFailed if their folders can't be made."""
 
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
-        folders = [folder.resolve() / f"postgres-{number}" for number in range(min(NODES, len(ports)))]
+        folders = [folder.resolve() / f"postgres-{number}" for number in range(NODES)]
         if not folders[0].exists():
             create_folders(folders, ports[0])
         self.password = (folder / "password").read_text()
-        settings = SETTINGS if len(folders) > 1 else SETTINGS | {"synchronous_standby_names": ""}
-        flags = [f"--{name}={value}" for name, value in settings.items()]
+        flags = [f"--{name}={value}" for name, value in SETTINGS.items()]
         commands = [
             (f"{HOST}:{port}", [*without_root(), "postgres", "-D", str(own), "-p", str(port), *flags])
             for own, port in zip(folders, ports, strict=False)

@@ -12,12 +12,10 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from .cases import ECHO
-from .figures import Durations, Figure, Footprint, Measure, Row, cpu, p50, p99, p999, rate
+from .figures import Durations, Figure, Measure, Row, cpu, p50, p99, p999, rate
 from .plan import Progress
 from .systems import BASELINE_SUFFIX, PEERS
 
-MEGABYTE = 1_000_000
 MEASURES: Mapping[str, Measure] = {
     "operations_per_s": rate,
     "p50_ms": p50,
@@ -41,7 +39,6 @@ class Report:
     command: str
     machine: Mapping[str, str]
     rows: list[Row] = field(default_factory=list)
-    footprints: list[Footprint] = field(default_factory=list)
     durations: list[Durations] = field(default_factory=list)
     figures: list[Figure] = field(default_factory=list)
     facts: dict[str, str] = field(default_factory=dict)
@@ -55,7 +52,6 @@ class Report:
             "command": self.command,
             "machine": dict(self.machine),
             "rows": [row_in_json(row) for row in self.rows],
-            "footprints": [asdict(footprint) for footprint in self.footprints],
             "duration": [asdict(duration) for duration in self.durations],
             "figures": [{**asdict(figure), "reached": figure.is_reached} for figure in self.figures],
             "facts": self.facts,
@@ -69,8 +65,6 @@ class Report:
             console.print(f"  {what}: {text}", highlight=False)
         if self.rows:
             console.print(row_table(self.rows))
-        if self.footprints:
-            console.print(footprint_table(self.footprints))
         if self.durations:
             console.print(durations_table(self.durations))
         if self.figures:
@@ -136,7 +130,7 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
     systems = {system for row in rows for system in row.runs}
     has_baseline = any(system.endswith(BASELINE_SUFFIX) for system in systems)
     yield "op/s", median_cell(rate, ",.0f")
-    for reference in (ECHO, *PEERS):
+    for reference in PEERS:
         if reference in systems:
             yield f"÷ {reference}", ratio_to(reference, rate)
     if has_baseline:
@@ -144,8 +138,6 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
     for title, measure in (("p50 ms", p50), ("p99 ms", p99), ("p99.9 ms", p999)):
         yield title, median_cell(measure, ".2f")
     yield "CPU s / 1,000", median_cell(cpu, ".3f")
-    if ECHO in systems:
-        yield "CPU ÷ echo", ratio_to(ECHO, cpu)
     if has_baseline:
         yield "CPU ÷ baseline", ratio_cell(baseline_of, cpu)
     if any(run.client_cpu_s is not None for row in rows for runs in row.runs.values() for run in runs):
@@ -179,21 +171,6 @@ def ratio_to(reference: str, measure: Measure) -> Cell:
 def client_cpu_cell(row: Row, system: str) -> str:
     taken = [run.client_cpu_s_per_1000 for run in row.runs[system] if run.client_cpu_s_per_1000 is not None]
     return f"{median(taken):.3f}" if taken else ""
-
-
-def footprint_table(footprints: Sequence[Footprint]) -> Table:
-    table = Table("three servers together", box=SIMPLE_HEAD)
-    for column in ("records", "memory (RSS), MB", "bytes on disk per record", "idle CPU, % of a core"):
-        table.add_column(column, justify="right")
-    for each in footprints:
-        table.add_row(
-            each.system,
-            f"{each.records:,}" if each.records else "",
-            f"{each.resident_bytes / MEGABYTE:.0f}",
-            f"{each.disk_bytes_per_record:,.0f}" if each.records else "",
-            f"{100 * each.idle_cpu_share:.1f}",
-        )
-    return table
 
 
 def durations_table(durations: Sequence[Durations]) -> Table:

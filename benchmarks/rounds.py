@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from .errors import InvalidRun
-from .figures import Row, Run
+from .figures import Run
 
 System = TypeVar("System")
 
@@ -40,31 +40,6 @@ class Comparison:
     name: str
     title: str
     cases: Sequence[Case]
-
-
-def measure(comparisons: Sequence[Comparison], pace: Pace, progress: Callable[[str], None]) -> list[Row]:
-    """Measure a row for each comparison. Only one case runs at a time, and every second round has the reverse order.
-
-    Raises InvalidRun.
-    """
-    for comparison in comparisons:
-        for case in comparison.cases:
-            run_case(case, 0, WARM_UP_S, progress)
-    return measure_rounds(comparisons, pace, progress)
-
-
-def measure_rounds(comparisons: Sequence[Comparison], pace: Pace, progress: Callable[[str], None]) -> list[Row]:
-    """Like `measure`, for cases that warm up in each run. Raises InvalidRun."""
-    runs: dict[str, dict[str, list[Run]]] = {
-        comparison.name: {case.system: [] for case in comparison.cases} for comparison in comparisons
-    }
-    for number in range(pace.rounds):
-        progress(f"round {number + 1} of {pace.rounds}")
-        for comparison in comparisons:
-            for case in comparison.cases if number % 2 == 0 else reversed(comparison.cases):
-                found = run_case(case, number, pace.run_s, progress)
-                runs[comparison.name][case.system].append(found)
-    return [Row(comparison.name, comparison.title, runs[comparison.name]) for comparison in comparisons]
 
 
 def in_turns(systems: Sequence[System], rounds: int) -> Iterator[tuple[int, System]]:

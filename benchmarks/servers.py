@@ -1,4 +1,4 @@
-"""Runs the measured processes: nodes and echo servers here, other systems in modules of their own."""
+"""Runs the measured processes: nodes here, other systems in modules of their own."""
 
 import json
 import os
@@ -11,8 +11,6 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -47,9 +45,6 @@ UNSCRUBBED = {"RINGHOLD_SCRUB_BYTES_PER_S": "0"}
 
 WITHOUT_PROXIES = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 """Opens URLs on this machine without the proxy of the environment."""
-
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-ECHO_SCRIPT = Path(__file__).with_name("echo.py")
 
 
 @dataclass(slots=True)
@@ -165,10 +160,6 @@ class Servers:
         """CPU time of all processes since their start."""
         return sum(server.cpu_s() for server in self.servers)
 
-    def resident_bytes(self) -> int:
-        """Memory of all processes."""
-        return sum(server.resident_bytes() for server in self.servers)
-
     def disk_bytes(self) -> int:
         """Disk space of the files, including preallocated space."""
         return disk_bytes_of(self.folder)
@@ -194,23 +185,7 @@ class Servers:
             time.sleep(POLL_INTERVAL_S)
 
 
-class CountingServers(Servers, ABC):
-    """Servers that count their calls."""
-
-    @abstractmethod
-    def finished_calls(self) -> Counter[tuple[str, str]]:
-        """Completed calls of all servers, by method and result ("OK" if successful)."""
-
-
-class EchoServers(Servers):
-    """One bare echo server for each node."""
-
-    def __init__(self, folder: Path) -> None:
-        addresses = [f"{HOST}:{port}" for port in free_ports(NODES)]
-        super().__init__(folder, [(address, [sys.executable, str(ECHO_SCRIPT), address]) for address in addresses])
-
-
-class Cluster(CountingServers):
+class Cluster(Servers):
     """A cluster of Ringhold, new unless the folder has one. Each node is started by `ringhold serve`."""
 
     def __init__(
@@ -290,10 +265,6 @@ class Cluster(CountingServers):
         except OSError:  # connection refused
             return False
 
-    def finished_calls(self) -> Counter[tuple[str, str]]:
-        samples = samples_of(self._http.values(), "ringhold_requests")
-        return count_calls((sample.labels["method"], sample.labels["reason"], sample.value) for sample in samples)
-
 
 def disk_bytes_of(folder: Path) -> int:
     blocks = 0
@@ -312,13 +283,6 @@ def samples_of(http_addresses: Iterable[str], family_name: str) -> Iterator[Samp
         for family in text_string_to_metric_families(text):
             if family.name == family_name:
                 yield from family.samples
-
-
-def count_calls(calls: Iterable[tuple[str, str, float]]) -> Counter[tuple[str, str]]:
-    counts: Counter[tuple[str, str]] = Counter()
-    for method, reason, count in calls:
-        counts[method, reason] += int(count)
-    return counts
 
 
 def create_package_folder(source: Path, folder: Path) -> Path:

@@ -25,17 +25,8 @@ def rounded(number: float) -> str:
     return f"{float(f'{number:.2g}'):,.10g}"
 
 
-def with_spread(values: Sequence[float]) -> str:
-    """The median of the rounds, with their lowest and highest value.
-
-    >>> with_spread([2.04, 1.81, 2.26])
-    '2 (1.8 to 2.3)'
-    """
-    return f"{rounded(median(values))} ({rounded(min(values))} to {rounded(max(values))})"
-
-
 def ratio_with_spread(ratios: Sequence[float]) -> str:
-    """Like `with_spread`, but precise enough to show a change of a few percent.
+    """The median of the rounds with their lowest and highest value, precise enough to show a few percent.
 
     >>> ratio_with_spread([1.04, 0.98, 1.06])
     '1.04 (0.98 to 1.06)'

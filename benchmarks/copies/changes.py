@@ -55,14 +55,6 @@ class Changes:
         await self.settle()
         await self._admin.set_maintenance(name_of(STOPPED), on=False)
 
-    async def restart_each(self) -> None:
-        for number in sorted(set(range(len(self._cluster.servers))) - self._down):
-            self._cluster.servers[number].process.terminate()
-            await self._wait_until_ended(number)
-            self._cluster.restart(number)
-            self._down.remove(number)
-            await self.settle()
-
     async def lose_and_heal(self) -> None:
         await self._admin.set_heal_after(HEAL_AFTER_S)
         self._cluster.kill(LOST)

@@ -48,26 +48,25 @@ def node_options(dataset: Dataset, memory_bytes: int = MEMORY_BYTES) -> list[str
 def cluster_in(
     folder: Path,
     dataset: Dataset,
-    source: Path | None = None,
     environment: Mapping[str, str] | None = None,
     memory_bytes: int = MEMORY_BYTES,
 ) -> Cluster:
     options = node_options(dataset, memory_bytes)
-    return Cluster(folder, dataset.engine, source, nodes=dataset.nodes, options=options, environment=environment)
+    return Cluster(folder, dataset.engine, nodes=dataset.nodes, options=options, environment=environment)
 
 
-def loaded_folder(parent: Path, dataset: Dataset, progress: Progress, source: Path | None = None) -> Path:
+def loaded_folder(parent: Path, dataset: Dataset, progress: Progress) -> Path:
     """The folder of a stopped cluster with the dataset, which is loaded if it is missing. Raises BenchmarkFailed."""
 
     def fill(folder: Path) -> None:
-        with cluster_in(folder, dataset, source) as cluster:
+        with cluster_in(folder, dataset) as cluster:
             cluster.wait_until_ready()
             asyncio.run(load(cluster, dataset, progress))
             if dataset.engine == "rocksdb":
                 wait_for_compactions(cluster, progress)
 
     # An earlier release can't open a cluster that this version has founded.
-    return made_once(parent / (f"{dataset.name}-by-{source.name}" if source else dataset.name), fill)
+    return made_once(parent / dataset.name, fill)
 
 
 def made_once(folder: Path, fill: Callable[[Path], object]) -> Path:

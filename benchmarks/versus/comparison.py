@@ -11,17 +11,13 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from .. import etcd, mongodb, postgresql
-from ..cases import CountedCase
 from ..errors import BenchmarkFailed
 from ..figures import Figure, Row, Run, rate
 from ..plan import Plan, Progress
 from ..report import Report
 from ..rounds import Comparison
-from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, SHARDED, name_of
-from ..unary import best_of_etcd
-from ..workloads import Gateway, Workloads
+from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, name_of
 from .contestants import (
-    CaseInTurn,
     ClientCase,
     Contestant,
     measure_in_turns,
@@ -29,17 +25,14 @@ from .contestants import (
     start_mongodb,
     start_postgresql,
     start_ringhold,
-    start_secured,
-    start_sharded,
 )
 from .program import LOADERS, Task
 from .records import PAGE, PER_CITY
 
-RECORDS = 100_000
-IN_FLIGHT = 128
-OTHERS = ("etcd", "mongodb", "sharded", "postgresql")
-SYSTEMS = ("rocksdb", "sqlite", "tls", *OTHERS)
-SECURED = f"{name_of('rocksdb')}, TLS"
+RECORDS = 120_000
+"""A third of them takes the fastest system two seconds to load."""
+OTHERS = ("etcd", "mongodb", "postgresql")
+SYSTEMS = ("rocksdb", "sqlite", *OTHERS)
 CLIENT_ROWS = {
     "get_1": ("Get, 1 caller", "get", 1),
     "get_64": ("Get, 64 callers", "get", 64),
@@ -48,11 +41,6 @@ CLIENT_ROWS = {
     "page": (f"Page of {PAGE} records, all decoded", "page", 1),
     "count": (f"Count of {PER_CITY:,} matches", "count", 1),
 }
-H2LOAD_ROWS = {
-    "h2load_get": (f"Get by h2load, {IN_FLIGHT} in flight", Workloads.gets, etcd.ranges),
-    "h2load_set": (f"Set by h2load, {IN_FLIGHT} in flight", Workloads.sets, etcd.puts),
-}
-SECURED_ROWS = ("get_1", "get_64", "set_1", "set_64")
 TARGETS = (
     ("get_1", ETCD, 3.0),
     ("get_64", ETCD, 4.0),
@@ -62,17 +50,14 @@ TARGETS = (
     ("load", MONGODB, 1.3),
     ("page", MONGODB, 0.45),
     ("count", MONGODB, 0.7),
-    ("h2load_get", ETCD, 0.55),
-    ("h2load_set", ETCD, 0.55),
 )
 """(row, reference, the lowest ratio of the rates)."""
-SECURED_CPU_MAX = 1.2
 
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
     stored = plan.stored or RECORDS
-    plan.check_rows(("load", *CLIENT_ROWS, *H2LOAD_ROWS))
+    plan.check_rows(("load", *CLIENT_ROWS))
     with ExitStack() as stack:
         contestants = []
         for name, start in starters(plan, progress).items():
@@ -91,29 +76,24 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             progress(f"reopening {each.name}")
             with each.turn():
                 each.reopen()
-        rows = [*client_rows(contestants, plan, stored), *h2load_rows(contestants, plan, stack)]
-        report.rows += measure_in_turns(contestants, [row for row in rows if row.cases], plan.pace, progress)
-    report.figures += figures_of(report.rows)
+        rows = list(client_rows(contestants, plan, stored))
+        report.rows += measure_in_turns(contestants, rows, plan.pace, progress)
+    report.figures += figures_against(report.rows, TARGETS)
 
 
-def starters(
-    plan: Plan, progress: Progress, environment: Mapping[str, str] | None = None
-) -> dict[str, Callable[..., Contestant]]:
+def starters(plan: Plan, progress: Progress) -> dict[str, Callable[..., Contestant]]:
     """The systems of the plan by their names. Raises BenchmarkFailed if one that it names is not installed."""
     others = () if plan.ringhold_only else OTHERS
-    chosen = plan.systems or (*plan.engines, "tls", *others)
+    chosen = plan.systems or (*plan.engines, *others)
     engines = [each for each in ("rocksdb", "sqlite") if each in chosen]
     found = {}
     for engine in engines:
-        found[name_of(engine)] = partial(start_ringhold, engine=engine, environment=environment)
+        found[name_of(engine)] = partial(start_ringhold, engine=engine)
         if plan.baseline:
             found[name_of(engine) + BASELINE_SUFFIX] = partial(found[name_of(engine)], source=plan.baseline)
-    if "tls" in chosen and (plan.systems or "rocksdb" in engines):
-        found[SECURED] = partial(start_secured, engine="rocksdb")
     for option, name, start, is_installed in (
         ("etcd", ETCD, start_etcd, etcd.is_installed() and find_spec("aetcd")),
         ("mongodb", MONGODB, start_mongodb, mongodb.is_installed()),
-        ("sharded", SHARDED, start_sharded, mongodb.is_installed("mongos")),
         ("postgresql", POSTGRESQL, start_postgresql, postgresql.is_installed()),
     ):
         missing = f"{name} is not on the PATH, or its Python client is missing (make bench installs both)"
@@ -127,14 +107,13 @@ def starters(
 
 
 def start_new_stores(plan: Plan, folder: Path, stack: ExitStack, progress: Progress) -> list[Contestant]:
-    """The systems of the plan, empty and suspended. Ringhold has TLS only if the plan names that system."""
+    """The systems of the plan, empty and suspended."""
     contestants = []
     for name, start in starters(plan, progress).items():
-        if name != SECURED or plan.systems:
-            progress(f"starting {name}")
-            contestants.append(start(name, folder / name.replace(", ", "-"), stack))
-            with contestants[-1].turn():
-                pass
+        progress(f"starting {name}")
+        contestants.append(start(name, folder / name.replace(", ", "-"), stack))
+        with contestants[-1].turn():
+            pass
     return contestants
 
 
@@ -185,34 +164,8 @@ def load(contestants: Sequence[Contestant], stored: int, rounds: int, progress: 
 def client_rows(contestants: Sequence[Contestant], plan: Plan, stored: int) -> Iterator[Comparison]:
     for name, (title, workload, callers) in CLIENT_ROWS.items():
         if plan.includes(name):
-            measured = [each for each in contestants if each.name != SECURED or name in SECURED_ROWS]
             task = Task(workload, callers, stored)
-            yield Comparison(name, title, [ClientCase(each.name, each, task) for each in measured])
-
-
-def h2load_rows(contestants: Sequence[Contestant], plan: Plan, stack: ExitStack) -> Iterator[Comparison]:
-    rows = {name: row for name, row in H2LOAD_ROWS.items() if plan.includes(name)}
-    cases: dict[str, list[CaseInTurn]] = {name: [] for name in rows}
-    for each in contestants:
-        if not rows or each.name in (SECURED, MONGODB, SHARDED, POSTGRESQL):
-            continue
-        with each.turn():
-            if each.name != ETCD:
-                gateway = Gateway(each.servers.addresses[0])
-                stack.callback(gateway.close)
-                workloads = Workloads(gateway)
-            for name, (_, ours, theirs) in rows.items():
-                if each.name == ETCD:
-                    case = best_of_etcd(each.servers, theirs, IN_FLIGHT)
-                else:
-                    case = CountedCase(each.name, ours(workloads, IN_FLIGHT), each.servers)
-                cases[name].append(CaseInTurn(each.name, each, case))
-    return (Comparison(name, title, cases[name]) for name, (title, _, _) in rows.items())
-
-
-def total_cpu(run: Run) -> float:
-    """CPU seconds of the servers and the client for one operation."""
-    return (run.server_cpu_s + (run.client_cpu_s or 0.0)) / run.operations
+            yield Comparison(name, title, [ClientCase(each.name, each, task) for each in contestants])
 
 
 def figures_against(rows: Sequence[Row], targets: Sequence[tuple[str, str, float]]) -> Iterator[Figure]:
@@ -224,12 +177,3 @@ def figures_against(rows: Sequence[Row], targets: Sequence[tuple[str, str, float
                 title, value = f"{row.title}, {engine}", row.ratio(name_of(engine), reference, rate)
                 unit = f"of {reference}"
                 yield Figure(f"{name}_of_{reference}_{engine}", title, value, unit, target, is_at_least=True)
-
-
-def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
-    """Yield the figures that have targets, from the measured rows."""
-    yield from figures_against(rows, TARGETS)
-    for row in rows:
-        if {SECURED, name_of("rocksdb")} <= row.runs.keys():
-            value = row.ratio(SECURED, name_of("rocksdb"), total_cpu)
-            yield Figure(f"{row.name}_secured", row.title, value, "of the CPU without TLS", SECURED_CPU_MAX)

@@ -26,13 +26,11 @@ from ..figures import Percentiles, Row, Run
 from ..mongodb import MongoDbServers
 from ..plan import Progress
 from ..postgresql import PostgreSqlServers
-from ..rounds import Case, Comparison, Pace, in_turns, run_case
+from ..rounds import Comparison, Pace, in_turns, run_case
 from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
-from ..sharded_mongodb import PROCESSES, ShardedMongoDbServers
+from ..settling import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from ..systems import BASELINE_SUFFIX
-from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from .drivers import DRIVERS, Access
-from .order_drivers import ORDER_DRIVERS
 from .program import Task
 
 ROOT = Path(__file__).parents[2]
@@ -69,10 +67,6 @@ class Contestant:
     def driver(self) -> AbstractContextManager[Any]:
         """The system's blocking driver, in this process. Needs a turn."""
         return closing(DRIVERS[self.kind][0](self.access))
-
-    def orders(self) -> AbstractContextManager[Any]:
-        """The system's driver for orders, in this process. Needs a turn."""
-        return closing(ORDER_DRIVERS[self.kind](self.access))
 
     def suspend(self) -> None:
         self._signal(signal.SIGSTOP)
@@ -115,7 +109,7 @@ class Contestant:
         done = json.loads(self._next_line(task))
         used_s = [server.cpu_s() - before for server, before in zip(self.servers.servers, before_s, strict=True)]
         return Run(
-            operations=task.end - task.first or done["calls"] * task.batch,
+            operations=task.end - task.first or done["calls"],
             seconds=done["seconds"],
             server_cpu_s=sum(used_s),
             latency=Percentiles(**done["latency"]),
@@ -162,19 +156,6 @@ class ClientCase:
             return self.contestant.run(replace(self.task, seconds=seconds))
 
 
-@dataclass(frozen=True, slots=True)
-class CaseInTurn:
-    """Any other case on a contestant's servers."""
-
-    system: str
-    contestant: Contestant
-    case: Case
-
-    def run(self, number: int, seconds: float) -> Run:
-        with self.contestant.turn():
-            return self.case.run(number, seconds)
-
-
 def measure_in_turns(
     contestants: Sequence[Contestant], rows: Sequence[Comparison], pace: Pace, progress: Progress
 ) -> list[Row]:
@@ -214,11 +195,10 @@ def start_ringhold(
     stack: ExitStack,
     engine: str,
     source: Path | None = None,
-    nodes: int = NODES,
     environment: Mapping[str, str] | None = None,
 ) -> Contestant:
-    ports = ports_of(folder, 2 * nodes)
-    cluster = stack.enter_context(Cluster(folder, engine, source, nodes=nodes, environment=environment, ports=ports))
+    ports = ports_of(folder)
+    cluster = stack.enter_context(Cluster(folder, engine, source, environment=environment, ports=ports))
     return Contestant(name, "ringhold", cluster, stack, source)
 
 
@@ -259,22 +239,13 @@ def start_etcd(name: str, folder: Path, stack: ExitStack) -> Contestant:
     return Contestant(name, "etcd", stack.enter_context(EtcdServers(folder, ports_of(folder), options)), stack)
 
 
-def start_mongodb(name: str, folder: Path, stack: ExitStack, nodes: int = NODES) -> Contestant:
-    servers = stack.enter_context(MongoDbServers(folder, ports_of(folder, nodes)))
+def start_mongodb(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    servers = stack.enter_context(MongoDbServers(folder, ports_of(folder, NODES)))
     return with_indexes(Contestant(name, "mongodb", servers, stack))
 
 
-def start_sharded(name: str, folder: Path, stack: ExitStack) -> Contestant:
-    servers = stack.enter_context(ShardedMongoDbServers(folder, ports_of(folder, PROCESSES)))
-    contestant = Contestant(name, "mongodb", servers, stack)
-    contestant.access = Access(servers.addresses[:1])
-    servers.wait_until_ready()
-    servers.shard()
-    return with_indexes(contestant)
-
-
-def start_postgresql(name: str, folder: Path, stack: ExitStack, nodes: int = NODES) -> Contestant:
-    servers = stack.enter_context(PostgreSqlServers(folder, ports_of(folder, nodes)))
+def start_postgresql(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    servers = stack.enter_context(PostgreSqlServers(folder, ports_of(folder, NODES)))
     contestant = Contestant(name, "postgresql", servers, stack)
     contestant.access = Access(servers.addresses, token=servers.password)
     return with_indexes(contestant)

@@ -7,10 +7,9 @@ A transfer returns whether its source had the amount.
 import json
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
-from decimal import Decimal
 from typing import Any
 
-from ringhold import AsyncClient, Client, ClientConfig, Increment, Set, Tls
+from ringhold import AsyncClient, Client, Increment, Set, Tls
 from ringhold.api._internal.wire.channels import open_channel
 
 from . import sales
@@ -28,13 +27,9 @@ class Access:
     addresses: Sequence[str]
     ca_file: str | None = None
     token: str | None = None
-    ask_leaders: bool = True
 
     def for_ringhold(self) -> dict[str, Any]:
-        options = {"tls": Tls(self.ca_file) if self.ca_file else False, "token": self.token, "timeout": TIMEOUT_S}
-        if not self.ask_leaders:  # the client of a baseline may lack the setting
-            options["config"] = ClientConfig(ask_leaders=False)
-        return options
+        return {"tls": Tls(self.ca_file) if self.ca_file else False, "token": self.token, "timeout": TIMEOUT_S}
 
 
 def transaction_of(client: Client | AsyncClient, transfer: Transfer) -> Any:
@@ -80,21 +75,11 @@ class Ringhold:
         return [record.value for record in find_tickets(self._client, *query)]
 
     def index_sales(self) -> None:
-        for table, fields in sales.INDEXES.items():
-            self._client.create_index(table, prefix=f"{table}/", fields=fields)
+        self._client.create_index("sale", prefix=sales.PREFIX, fields=["country"])
 
-    def sale(self, number: int) -> int:
-        return json.loads(self._client.get(sales.key_of(number)).value)["number"]
-
-    def filtered_page(self, query: tuple[str, Mapping[str, Any]]) -> list[int]:
-        table, wanted = query
-        found = self._client.query(wanted, prefix=f"{table}/", limit=PAGE)
+    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
+        found = self._client.query(wanted, prefix=sales.PREFIX, limit=PAGE)
         return [json.loads(record.value)["number"] for record in found]
-
-    def grouped_sum(self, field: str) -> dict[str, Decimal]:
-        measures = {"revenue": {"$sum": "total:number"}}
-        summed = self._client.aggregate(measures, prefix=sales.PREFIX, group_by=field, allow_scan=True)
-        return {group.key: group["revenue"] for group in summed.groups}
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         for first in range(0, len(keys), ACCOUNTS_PER_REQUEST):
@@ -105,18 +90,6 @@ class Ringhold:
 
     def transfer(self, transfer: Transfer) -> bool:
         return transaction_of(self._client, transfer).commit().succeeded
-
-    def transfer_by_function(self, transfer: Transfer) -> bool:
-        source, target, amount = transfer
-
-        def move(transaction: Any) -> bool:
-            had, has = (int(record.value) for record in transaction.get_many([source, target]))
-            if had >= amount:
-                transaction.set(source, b"%d" % (had - amount))
-                transaction.set(target, b"%d" % (has + amount))
-            return had >= amount
-
-        return self._client.transaction(move)
 
 
 class AsyncRinghold:
@@ -136,22 +109,12 @@ class AsyncRinghold:
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
         raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
 
-    async def load_sales(self, batch: tuple[str, range]) -> None:
-        table, numbers = batch
-        sets = [Set(sales.key_of(each, table), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
+    async def load_sales(self, numbers: range) -> None:
+        sets = [Set(sales.key_of(each), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
         raise_errors(await self._client.batch(sets))
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [record.value async for record in find_tickets(self._client, *query)]
-
-    async def count(self, city: bytes) -> int:
-        return await self._client.query({"city": city.decode()}, prefix=PERSON_PREFIX).count()
-
-    async def tickets_by_index(self, query: tuple[str, str]) -> list[bytes]:
-        return [match.record.value async for match in self._client.find(*query)]
-
-    async def batch(self, records: Sequence[tuple[bytes, bytes]]) -> None:
-        raise_errors(await self._client.batch([Set(*each) for each in records]))
 
     async def transfer(self, transfer: Transfer) -> bool:
         return (await transaction_of(self._client, transfer).commit()).succeeded
@@ -332,7 +295,7 @@ class MongoDb:
         client = MongoClient(list(access.addresses), **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
-        self._tables = client.bench
+        self._sales = client.bench.sale
         self._start_session = client.start_session
 
     def create_indexes(self) -> None:
@@ -354,8 +317,7 @@ class MongoDb:
         return self._people.count_documents({"city": city})
 
     def index_tickets(self) -> None:
-        # Shards can enforce only a unique index that begins with their key.
-        self._tickets.create_index("serial", unique=not self._tables.client.is_mongos)
+        self._tickets.create_index("serial", unique=True)
         for field in ("buyer", "show"):
             self._tickets.create_index([field, "_id"])
 
@@ -363,19 +325,10 @@ class MongoDb:
         return [each["value"] for each in mongodb_tickets(self._tickets, *query)]
 
     def index_sales(self) -> None:
-        self._tables.sale.create_index(["country", "_id"])
-        self._tables.resale.create_index(["country", "_id", "quantity"])
+        self._sales.create_index(["country", "_id"])
 
-    def sale(self, number: int) -> int:
-        return self._tables.sale.find_one({"_id": sales.key_of(number)})["number"]
-
-    def filtered_page(self, query: tuple[str, Mapping[str, Any]]) -> list[int]:
-        table, wanted = query
-        return [each["number"] for each in self._tables[table].find(wanted).sort("_id").limit(PAGE)]
-
-    def grouped_sum(self, field: str) -> dict[str, Decimal]:
-        groups = self._tables.sale.aggregate([{"$group": {"_id": f"${field}", "revenue": {"$sum": "$total"}}}])
-        return {each["_id"]: each["revenue"].to_decimal() for each in groups}
+    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
+        return [each["number"] for each in self._sales.find(wanted).sort("_id").limit(PAGE)]
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         self._accounts.insert_many([{"_id": key, "balance": balance} for key in keys], ordered=False)
@@ -401,7 +354,7 @@ class AsyncMongoDb:
         client = AsyncMongoClient(list(access.addresses), maxConnecting=64, **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
-        self._tables = client.bench
+        self._sales = client.bench.sale
         self._start_session = client.start_session
         await client.admin.command("ping")
 
@@ -422,16 +375,13 @@ class AsyncMongoDb:
         ]
         await self._tickets.insert_many(documents, ordered=False)
 
-    async def load_sales(self, batch: tuple[str, range]) -> None:
+    async def load_sales(self, numbers: range) -> None:
         """The total is a decimal of MongoDB, which needs no conversion."""
         from bson import Decimal128
 
-        table, numbers = batch
         written = map(sales.sale, numbers)
-        documents = [
-            {"_id": sales.key_of(it["number"], table), **it, "total": Decimal128(it["total"])} for it in written
-        ]
-        await self._tables[table].insert_many(documents, ordered=False)
+        documents = [{"_id": sales.key_of(it["number"]), **it, "total": Decimal128(it["total"])} for it in written]
+        await self._sales.insert_many(documents, ordered=False)
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [each["value"] for each in await mongodb_tickets(self._tickets, *query).to_list()]

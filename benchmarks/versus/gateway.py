@@ -15,7 +15,7 @@ from ..plan import Plan, Progress
 from ..report import Report
 from ..rounds import Comparison, Pace
 from ..servers import UNSCRUBBED
-from ..systems import BASELINE_SUFFIX, ETCD, check_installed, name_of
+from ..systems import BASELINE_SUFFIX, ETCD, name_of
 from ..tables import ratio_with_spread, rounded, table
 from . import plain_calls
 from .contestants import Contestant, measure_in_turns, start_etcd, start_ringhold, start_secured
@@ -23,7 +23,7 @@ from .plain_calls import ENGINE_CALLS, ETCD_CALLS, KV_CALLS, Call, PlainCase
 from .records import FEW_MATCHES
 
 IN_FLIGHT = 128
-PACE = Pace(rounds=3, run_s=1.2)
+PACE = Pace(rounds=3, run_s=2.0)
 
 
 class Load(NamedTuple):
@@ -93,8 +93,10 @@ def start_systems(
             own = folder / (name + suffix).replace(", ", "-")
             yield start(name + suffix, own, stack, engine, source, environment=UNSCRUBBED)
     needs_etcd = not plan.ringhold_only and any(load.etcd_call for load in loads)
-    if needs_etcd and check_installed(etcd.is_installed(), ETCD, progress):
+    if needs_etcd and etcd.is_installed():
         yield start_etcd(ETCD, folder / "etcd", stack)
+    elif needs_etcd:
+        progress("without etcd: not on the PATH (make bench-tools installs it)")
 
 
 def secured_name_of(engine: str) -> str:

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
 from . import sales
@@ -20,14 +19,11 @@ CREATE INDEX IF NOT EXISTS age ON people ((doc->>'age'), key) WHERE doc->>'age' 
 CREATE STATISTICS IF NOT EXISTS cities ON (doc->>'city') FROM people;
 CREATE TABLE IF NOT EXISTS tickets (key bytea PRIMARY KEY, doc jsonb);
 CREATE TABLE IF NOT EXISTS sale (key text PRIMARY KEY, doc jsonb);
-CREATE TABLE IF NOT EXISTS resale (key text PRIMARY KEY, doc jsonb);
-CREATE TABLE IF NOT EXISTS order_docs (key bytea PRIMARY KEY, doc jsonb);
 CREATE TABLE IF NOT EXISTS accounts (key bytea PRIMARY KEY, balance bigint);
 """
 SALE_INDEXES = """
 CREATE INDEX ON sale ((doc->>'country'), key);
 CREATE STATISTICS quantities ON ((doc->'quantity')::int) FROM sale;
-CREATE INDEX ON resale ((doc->>'country'), key, ((doc->'quantity')::int));
 """
 GET = "SELECT value FROM people WHERE key = %s"
 SET = "INSERT INTO people VALUES (%s, %s) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
@@ -81,18 +77,10 @@ class PostgreSql:
     def index_sales(self) -> None:
         self._execute(SALE_INDEXES)
 
-    def sale(self, number: int) -> int:
-        return self._execute("SELECT doc FROM sale WHERE key = %s", [sales.key_of(number)]).fetchone()[0]["number"]
-
-    def filtered_page(self, query: tuple[str, Mapping[str, Any]]) -> list[int]:
-        table, wanted = query
+    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
         condition = "doc->>'country' = %(country)s AND (doc->'quantity')::int = %(quantity)s"
-        found = self._execute(f"SELECT doc FROM {table} WHERE {condition} ORDER BY key LIMIT {PAGE}", wanted)
+        found = self._execute(f"SELECT doc FROM sale WHERE {condition} ORDER BY key LIMIT {PAGE}", wanted)
         return [each["number"] for (each,) in found.fetchall()]
-
-    def grouped_sum(self, field: str) -> dict[str, Decimal]:
-        query = f"SELECT doc->>'{field}', sum((doc->>'total')::numeric) FROM sale GROUP BY 1"
-        return dict(self._execute(query).fetchall())
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         self._execute("INSERT INTO accounts SELECT unnest(%s), %s", [list(keys), balance])
@@ -150,9 +138,8 @@ class AsyncPostgreSql:
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
         await self._copy("tickets", ((each.key, each.value.decode()) for each in tickets))
 
-    async def load_sales(self, batch: tuple[str, range]) -> None:
-        table, numbers = batch
-        await self._copy(table, ((sales.key_of(each, table), json.dumps(sales.sale(each))) for each in numbers))
+    async def load_sales(self, numbers: range) -> None:
+        await self._copy("sale", ((sales.key_of(each), json.dumps(sales.sale(each))) for each in numbers))
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [text.encode() for (text,) in await self._execute(TICKETS[query[0]], query[1:])]

@@ -14,8 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, dataclass
-from functools import cache, partial
-from itertools import islice
+from functools import cache
 from random import Random
 from typing import Any, TypeAlias
 
@@ -24,8 +23,7 @@ from ringhold.ring.hashing import partition_of
 
 from ..errors import BenchmarkFailed
 from ..figures import percentiles
-from . import document_calls, records, sales
-from .document_drivers import DOCUMENT_DRIVERS
+from . import records, sales
 from .drivers import DRIVERS, Access
 
 WARM_UP_S = 0.25
@@ -47,21 +45,10 @@ class Task:
     seconds: float = 0.0
     first: int = 0
     end: int = 0
-    batch: int = 1
-    """The records in each call of a workload of batches."""
-    has_own_clients: bool = False
-    """Whether each caller has a client to itself."""
-    warms_up: bool = True
-    """A single caller whose call takes seconds need not."""
-    interface: str | None = None
-    """Selects one of DOCUMENT_DRIVERS."""
 
     @property
     def warm_up_s(self) -> float:
         return min(WARM_UP_S, self.seconds / 3)
-
-    def drivers(self, kind: str) -> tuple[type, type]:
-        return DOCUMENT_DRIVERS[self.interface][kind] if self.interface else DRIVERS[kind]
 
 
 def gets(task: Task, rng: Random) -> Calls:
@@ -122,20 +109,14 @@ def lookups(field: str) -> Callable[[Task, Random], Calls]:
     return calls
 
 
-def sale_loads(table: str, task: Task, _: Random) -> Calls:
+def sale_loads(task: Task, _: Random) -> Calls:
     for first in range(task.first, task.end, SALES_PER_BATCH):
-        yield (table, range(first, min(first + SALES_PER_BATCH, task.end))), None
+        yield range(first, min(first + SALES_PER_BATCH, task.end)), None
 
 
-def filtered_pages(table: str, task: Task, rng: Random) -> Calls:
+def filtered_pages(task: Task, rng: Random) -> Calls:
     while True:
-        wanted, numbers = rng.choice(sales.filtered_pages(task.stored))
-        yield (table, wanted), numbers
-
-
-def grouped_sums(task: Task, _: Random) -> Calls:
-    while True:
-        yield "country", sales.revenues(task.stored)
+        yield rng.choice(sales.filtered_pages(task.stored))
 
 
 def transfers(task: Task, rng: Random) -> Calls:
@@ -144,21 +125,6 @@ def transfers(task: Task, rng: Random) -> Calls:
         source, target = (records.account_of(int(rng.random() * task.stored)) for _ in range(2))
         if partition_of(source, PARTITIONS_DEFAULT) != partition_of(target, PARTITIONS_DEFAULT):
             yield records.Transfer(source, target, 1 + int(rng.random() * 100)), True
-
-
-def sign_ups(prefix: bytes) -> Callable[[Task, Random], Calls]:
-    def calls(_: Task, rng: Random) -> Calls:
-        while True:
-            name = b"%016x" % rng.getrandbits(64)
-            yield (prefix + name, b'{"email": "%s@example.com"}' % name), None
-
-    return calls
-
-
-def sign_up_batches(prefix: bytes, task: Task, rng: Random) -> Calls:
-    single = sign_ups(prefix)(task, rng)
-    while True:
-        yield [record for record, _ in islice(single, task.batch)], None
 
 
 WORKLOADS = {
@@ -171,34 +137,10 @@ WORKLOADS = {
     "unique": ("tickets", lookups("serial")),
     "shard_key": ("tickets", lookups("buyer")),
     "equality": ("tickets", lookups("show")),
-    "find": ("tickets_by_index", lookups("show")),
-    "load_sales": ("load_sales", partial(sale_loads, "sale")),
-    "load_resales": ("load_sales", partial(sale_loads, "resale")),
-    "filtered_page": ("filtered_page", partial(filtered_pages, "sale")),
-    "page_by_entries": ("filtered_page", partial(filtered_pages, "resale")),
-    "grouped_sum": ("grouped_sum", grouped_sums),
+    "load_sales": ("load_sales", sale_loads),
+    "filtered_page": ("filtered_page", filtered_pages),
     "transfer": ("transfer", transfers),
     "function": ("transfer_by_function", transfers),
-    "set_unique": ("set", sign_ups(b"unique/")),
-    "set_common": ("set", sign_ups(b"common/")),
-    "batch_unique": ("batch", partial(sign_up_batches, b"unique/")),
-    "batch_common": ("batch", partial(sign_up_batches, b"common/")),
-    "create_tables": ("create_table", document_calls.new_tables),
-    "load_bookings": ("insert_many", document_calls.booking_loads),
-    "select_unique": ("select_first", partial(document_calls.lookups, "serial")),
-    "select_string": ("select", partial(document_calls.lookups, "show")),
-    "select_integer": ("select", partial(document_calls.lookups, "hall")),
-    "select_uuid": ("select", partial(document_calls.lookups, "party")),
-    "select_page": ("select", document_calls.pages),
-    "select_filtered": ("select", document_calls.filtered_pages),
-    "search": ("select", document_calls.searches),
-    "covered_count": ("count_selected", document_calls.covered_counts),
-    "unindexed_count": ("count_selected", document_calls.unindexed_counts),
-    "iterate": ("iterate", document_calls.iterations),
-    "read": ("read", document_calls.gets),
-    "read_many": ("read_many", document_calls.multiple_gets),
-    "insert": ("insert", document_calls.sets),
-    "insert_many": ("insert_many", document_calls.loads),
 }
 """The operation of a driver, and its calls."""
 
@@ -241,15 +183,6 @@ async def call_at_once(operation: Callable[[Any], Any], calls: Calls, seconds: f
     return latencies_s
 
 
-async def call_idle_one(idle: list[Callable[[Any], Any]], argument: Any) -> Any:
-    """Calls one of the operations that no other caller is using."""
-    operation = idle.pop()
-    try:
-        return await operation(argument)
-    finally:
-        idle.append(operation)
-
-
 def start_measurement() -> Callable[[list[float]], None]:
     """Tells the parent. Returns the function that reports the result, given the latencies."""
     print("measuring", flush=True)
@@ -267,13 +200,12 @@ def start_measurement() -> Callable[[list[float]], None]:
 def run_blocking(kind: str, access: Access, task: Task) -> None:
     name, calls_of = WORKLOADS[task.workload]
     calls = calls_of(task, Random())
-    with closing(task.drivers(kind)[0](access)) as driver:
+    with closing(DRIVERS[kind][0](access)) as driver:
         operation = getattr(driver, name)
         if task.seconds:
             first, _ = next(calls)  # computes the answers
-            if task.warms_up:
-                operation(first)  # connects
-                call_in_turn(operation, calls, task.warm_up_s)
+            operation(first)  # connects
+            call_in_turn(operation, calls, task.warm_up_s)
         report = start_measurement()
         report(call_in_turn(operation, calls, task.seconds or float("inf")))
 
@@ -282,13 +214,10 @@ async def run_async(kind: str, access: Access, task: Task) -> None:
     name, calls_of = WORKLOADS[task.workload]
     calls = calls_of(task, Random())
     async with AsyncExitStack() as stack:
-        operations = []
-        for _ in range(task.callers if task.has_own_clients else 1):
-            driver = task.drivers(kind)[1]()
-            await driver.open(access)
-            stack.push_async_callback(driver.close)
-            operations.append(getattr(driver, name))
-        operation = partial(call_idle_one, operations) if task.has_own_clients else operations[0]
+        driver = DRIVERS[kind][1]()
+        await driver.open(access)
+        stack.push_async_callback(driver.close)
+        operation = getattr(driver, name)
         if task.seconds:
             await call_at_once(operation, calls, 0.0, task.callers)  # connects
             await call_at_once(operation, calls, task.warm_up_s, task.callers)

@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 PAGE = 100
 PER_CITY = 2_000
-PER_CUSTOMER = 1_000
 VALUE_BYTES = 100
 FEW_MATCHES = 5
 PERSON_PREFIX = b"p"
@@ -85,20 +84,3 @@ def ticket(number: int, tickets: int) -> Ticket:
     # JSONB returns the members in this order.
     value = f'{{"show": "{show}", "buyer": "{buyer}", "price": {number % 97}, "serial": "{serial}"}}'
     return Ticket(f"{TICKET_PREFIX}{{{buyer}}}/{serial}".encode(), value.encode(), serial, buyer, show)
-
-
-def customer_of(number: int, orders: int) -> str:
-    """Each customer has PER_CUSTOMER of the orders, if their number is a multiple of that."""
-    return f"customer-{number % (orders // PER_CUSTOMER)}"
-
-
-def status_of(number: int) -> str:
-    return ("open", "paid", "sent")[number % 3]
-
-
-def order(number: int, orders: int) -> str:
-    """An order as JSON. One with a higher number is newer."""
-    return (
-        f'{{"id": "{number:09}", "customer": "{customer_of(number, orders)}", "created": {1_700_000_000 + number}, '
-        f'"status": "{status_of(number)}", "total": {number % 997}}}'
-    )

@@ -1,23 +1,19 @@
-"""The records of filtered pages and sums, with the answers that these must have."""
+"""The records of filtered pages, with the answers that these must have."""
 
-from collections import Counter
-from decimal import Decimal
 from functools import cache
 from itertools import islice
 from typing import Any
 
 from .records import PAGE
 
-INDEXES = {"sale": ["country"], "resale": ["country", "number", "quantity"]}
-"""Two tables with the same records. The quantity bounds no range of the second index, but its entries have it."""
 PREFIX = "sale/"
 COUNTRIES = 25
 QUANTITIES = 11
 """Each country has all quantities, so a page that wants one of them examines so many records for each match."""
 
 
-def key_of(number: int, table: str = "sale") -> str:
-    return f"{table}/{number:09}"
+def key_of(number: int) -> str:
+    return f"{PREFIX}{number:09}"
 
 
 def country_of(number: int) -> str:
@@ -50,12 +46,3 @@ def filtered_pages(stored: int) -> list[tuple[dict[str, Any], list[int]]]:
             numbers = (each for each in range(country, stored, COUNTRIES) if each % QUANTITIES == quantity)
             pages.append(({"country": country_of(country), "quantity": quantity}, list(islice(numbers, PAGE))))
     return pages
-
-
-@cache
-def revenues(stored: int) -> dict[str, Decimal]:
-    """By country."""
-    cents: Counter[str] = Counter()
-    for country in range(COUNTRIES):
-        cents[country_of(country)] = sum(map(cents_of, range(country, stored, COUNTRIES)))
-    return {country: Decimal(amount) / 100 for country, amount in cents.items()}

@@ -20,7 +20,7 @@ from ..plan import Plan, Progress
 from ..report import Report
 from ..rounds import Case, Comparison, Pace
 from ..servers import UNSCRUBBED, Cluster
-from ..tables import ratio_with_spread, table, with_spread
+from ..tables import rounded, table
 from . import comparison, lookups, plain_calls, transactions
 from .contestants import ClientCase, Contestant, measure_in_turns
 from .plain_calls import ENGINE_CALLS, PlainCase
@@ -56,11 +56,11 @@ ROWS = {
 }
 """Writes come last, because they leave background work."""
 SCALING_ROWS = ("plain_get", "plain_index", "plain_set", "get", "equality", "set")
-PARTITIONS_ROWS = ("get", "unique", "shard_key", "equality", "set", "transfer")
+PARTITIONS_ROWS = ("get", "equality", "set")
 """The rows of each table, unless the plan names others."""
 GAINS_MIN = {"plain_get": 2.0, "plain_set": 2.0, "plain_index": 1.5}
 """Of nine nodes over three. The busiest node leads 4 partitions instead of 11, so the limit is 2.75."""
-IDLE_S_MAX = 2.0
+IDLE_S = 2.0
 IDLE_PERCENT_MAX = 1.5
 
 
@@ -74,7 +74,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             progress(f"starting {name}")
             contestants.append(each := start(name, folder, stack, nodes=nodes))
             with each.turn():
-                percent = idle_percent(each, min(plan.idle_s, IDLE_S_MAX))
+                percent = idle_percent(each, IDLE_S)
                 each.run(Task("load", LOADERS, stored, end=stored))
                 prepare(each, loads, stored)
             report.figures.append(Figure("idle", f"Idle, {name}", percent, "% of a core", IDLE_PERCENT_MAX))
@@ -166,15 +166,12 @@ def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
 
 
 def capacities(rows: Sequence[Row]) -> str:
-    """The capacity of the first cluster and the ratios of the others to it, each with its spread over the rounds."""
+    """The capacity of the first cluster, the ratios of the others to it, and the spread of the last ratio."""
     first, *others = rows[0].runs
-    lines = [
-        [
-            row.title,
-            with_spread([capacity(run) for run in row.runs[first]]),
-            *(ratio_with_spread(row.ratios(other, first, capacity)) for other in others),
-        ]
-        for row in rows
-    ]
-    header = ["Capacity: median (lowest to highest)", f"{first}, per s", *(f"{other} ÷ {first}" for other in others)]
-    return table(header, lines)
+    lines = []
+    for row in rows:
+        spread = row.ratios(others[-1], first, capacity)
+        ratios = [*(row.ratio(other, first, capacity) for other in others), min(spread), max(spread)]
+        lines.append([row.title, rounded(row.median(first, capacity)), *(f"{each:.2f}" for each in ratios)])
+    gains = [f"{other} ÷ {first}" for other in others]
+    return table(["Capacity", f"{first}, per s", *gains, "Lowest round", "Highest round"], lines)

@@ -2,34 +2,24 @@
 
 import doctest
 import json
-from collections import Counter
-from collections.abc import Iterator
-from itertools import chain, count, repeat
 from pathlib import Path
 
 import pytest
 
-from benchmarks import bodies, echo, etcd, figures, in_process, load, manual, rounds, workloads
+from benchmarks import bodies, etcd, figures, in_process, manual, rounds, tables
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
-from benchmarks.bodies import framed, keys_by_leader, leader_of
-from benchmarks.cases import ATTEMPTS_MAX, ECHO, CountedCase
+from benchmarks.bodies import keys_by_leader, leader_of
 from benchmarks.errors import InvalidRun
-from benchmarks.etcd import transaction, varint
+from benchmarks.etcd import put_request, transaction_of, varint
 from benchmarks.failover import Outage, Writer, durations_of, figures_of, first_acknowledged
-from benchmarks.figures import Figure, Percentiles, Row, Run, cpu, p50, percentiles, rate, ratio_within_rounds
-from benchmarks.load import LoadResult, Stream, parse_report
+from benchmarks.figures import Figure, Percentiles, Row, Run, cpu, percentiles, rate
 from benchmarks.report import Report, row_table
-from benchmarks.rounds import INVALID_RUNS_MAX, Comparison, Pace, measure
-from benchmarks.servers import Cluster
-from benchmarks.systems import ETCD, name_of
-from benchmarks.unary import figures_of as unary_figures_of
-from benchmarks.workloads import Workload
+from benchmarks.rounds import INVALID_RUNS_MAX, run_case
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.ring.hashing import partition_of
 
 PARTITIONS = 16
-RINGHOLD = name_of("sqlite")
 
 
 def second_of(operations: int, latency_ms: float = 1.0) -> Run:
@@ -51,13 +41,8 @@ def topology(leaders: list[int]) -> cluster_pb2.TopologyResponse:
 @pytest.mark.long
 def test_docstring_examples() -> None:
     """The examples in the docstrings are correct."""
-    for module in (bodies, echo, etcd, figures, in_process, load, manual, rounds, workloads):
+    for module in (bodies, etcd, figures, in_process, manual, rounds, tables):
         assert doctest.testmod(module).failed == 0
-
-
-def test_grpc_framing() -> None:
-    """A gRPC frame has a byte 0 (not compressed), the length in four bytes, and the message."""
-    assert framed(bytes(300)) == b"\x00" + (300).to_bytes(4, "big") + bytes(300)
 
 
 def test_keys_by_leader() -> None:
@@ -91,20 +76,14 @@ def test_too_few_partitions_for_keys() -> None:
 
 def test_ratios_are_computed_within_rounds() -> None:
     """A round in which all systems were slow does not change the ratio."""
-    assert row(echo=[1000, 100, 1000], ringhold=[500, 50, 500]).ratio("ringhold", "echo", rate) == 0.5
-
-
-def test_latency_ratio_of_two_workloads() -> None:
-    """The ratio of two workloads' latencies is also computed within each round."""
-    pages, gets = [second_of(1, 30), second_of(1, 300)], [second_of(1, 10), second_of(1, 100)]
-    assert ratio_within_rounds(pages, gets, p50) == 3.0
+    assert row(etcd=[1000, 100, 1000], ringhold=[500, 50, 500]).ratio("ringhold", "etcd", rate) == 0.5
 
 
 def test_cpu_per_thousand_operations() -> None:
     """CPU time is reported per 1,000 operations. The ratio to an unmeasurably small cost is infinite."""
     assert second_of(2000).cpu_s_per_1000 == 1.0
     free = Run(10, 1.0, 0.0, Percentiles(1, 1, 1))
-    assert ratio_within_rounds([second_of(10)], [free], cpu) == float("inf")
+    assert Row("get", "Get", {"ours": [second_of(10)], "free": [free]}).ratio("ours", "free", cpu) == float("inf")
 
 
 def test_percentiles_of_few_values() -> None:
@@ -119,25 +98,11 @@ def test_a_target_is_a_minimum_or_a_maximum() -> None:
         assert Figure("name", "title", value, "unit", 2.5, is_at_least=is_at_least).is_reached is reached
 
 
-def test_missing_generator_report_invalidates_the_run() -> None:
-    """A run is invalid if the load generator reports no result."""
-    with pytest.raises(InvalidRun, match="output of h2load has no result"):
-        parse_report("could not connect\n")
-
-
-def test_no_figures_against_missing_systems() -> None:
-    """There are no figures against etcd if etcd was not measured."""
-    without_etcd = Row("get_32", "Get", {ECHO: [second_of(1000)], RINGHOLD: [second_of(500)]})
-    with_etcd = Row("get_32", "Get", {**without_etcd.runs, ETCD: [second_of(1000)]})
-    assert [figure.unit for figure in unary_figures_of([without_etcd], "sqlite")] == ["of echo"]
-    assert [figure.unit for figure in unary_figures_of([with_etcd], "sqlite")] == ["of echo", "of etcd"]
-
-
 def test_encoding_of_etcd_transactions() -> None:
     """TxnRequest, RequestOp and PutRequest have the right field numbers and lengths. Long lengths take two bytes."""
     put = b"\x0a\x01k\x12\x64" + bodies.VALUE
     assert len(put) == 105
-    assert transaction([b"k"]) == b"\x12\x6b\x12\x69" + put
+    assert transaction_of([put_request(b"k")]) == b"\x12\x6b\x12\x69" + put
     assert varint(127) + varint(128) == b"\x7f\x80\x01"
 
 
@@ -162,92 +127,45 @@ def test_first_acknowledged_write_of_each_key() -> None:
     assert first_acknowledged(writers) == {b"a": 1.0, b"c": 3.0}
 
 
-class CountingNothing(Cluster):
-    """Servers that are not running. Their call counts are the next values of `counts`."""
+class FailingCase:
+    """The first `invalid_runs` runs are invalid."""
 
-    def __init__(self, folder: Path, counts: Iterator[int]) -> None:
-        super().__init__(folder, "sqlite")
-        self._counts = counts
+    system = "etcd"
 
-    def finished_calls(self) -> Counter[tuple[str, str]]:
-        return Counter({("KV/Set", "OK"): next(self._counts)})
-
-
-def workload_at(leaders: Iterator[int]) -> Workload:
-    """A workload whose streams go to the next of `leaders` each time they are requested."""
-    return Workload("Set", "KV/Set", lambda _: [Stream(f"node-{next(leaders)}", "", b"", 1)], answer_bytes=0)
-
-
-def hundred_sent(*_: object) -> LoadResult:
-    return LoadResult(100, 1.0, 500, [1.0])
-
-
-def test_run_is_repeated_if_a_leader_moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run is repeated if a leader moved during it, and is invalid after ATTEMPTS_MAX attempts."""
-    monkeypatch.setattr("benchmarks.cases.send", hundred_sent)
-    counts = (100 * (number // 2 + number % 2) for number in count())
-    settles = workload_at(chain([1, 1], [1, 2], repeat(2)))
-    assert CountedCase(RINGHOLD, settles, CountingNothing(tmp_path / "a", counts)).run(0, 1.0).operations == 100
-    with pytest.raises(InvalidRun, match=f"leaders moved during {ATTEMPTS_MAX} runs"):
-        CountedCase(RINGHOLD, workload_at(count()), CountingNothing(tmp_path / "b", counts)).run(0, 1.0)
-
-
-def test_uncounted_answer_invalidates_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run is invalid if the servers counted fewer successful calls than were sent."""
-    monkeypatch.setattr("benchmarks.cases.send", hundred_sent)
-    with pytest.raises(InvalidRun, match="of 100 requests the servers count"):
-        CountedCase(RINGHOLD, workload_at(repeat(1)), CountingNothing(tmp_path, iter([0, 99]))).run(0, 1.0)
-
-
-class RecordingCase:
-    """Records when it runs. The first `invalid_runs` runs are invalid."""
-
-    def __init__(self, system: str, order: list[str], invalid_runs: int = 0) -> None:
-        self.system = system
-        self._order = order
+    def __init__(self, invalid_runs: int) -> None:
         self._invalid_runs = invalid_runs
 
     def run(self, number: int, seconds: float) -> Run:
         if self._invalid_runs:
             self._invalid_runs -= 1
             raise InvalidRun("a request failed")
-        self._order.append(f"{self.system}{number}")
         return second_of(round(1000 * seconds))
-
-
-def test_order_of_cases() -> None:
-    """All cases warm up. Then each runs once per round, and every second round has the reverse order."""
-    order: list[str] = []
-    cases = [RecordingCase(name, order) for name in "ab"]
-    (found,) = measure([Comparison("get", "Get", cases)], Pace(2, 1.0), lambda _: None)
-    assert order == ["a0", "b0", "a0", "b0", "b1", "a1"]
-    assert {name: len(runs) for name, runs in found.runs.items()} == {"a": 2, "b": 2}
 
 
 def test_invalid_runs_are_repeated() -> None:
     """An invalid run is repeated. After INVALID_RUNS_MAX invalid runs in a row the measurement fails."""
     messages: list[str] = []
-    measure([Comparison("get", "Get", [RecordingCase("a", [], INVALID_RUNS_MAX - 1)])], Pace(1, 1.0), messages.append)
+    run_case(FailingCase(INVALID_RUNS_MAX - 1), 0, 1.0, messages.append)
     assert sum("once more" in each for each in messages) == INVALID_RUNS_MAX - 1
     with pytest.raises(InvalidRun):
-        measure([Comparison("get", "Get", [RecordingCase("a", [], INVALID_RUNS_MAX)])], Pace(1, 1.0), messages.append)
+        run_case(FailingCase(INVALID_RUNS_MAX), 0, 1.0, messages.append)
 
 
 def test_report_contains_every_run(tmp_path: Path) -> None:
     """The JSON has the medians and all runs. The table has a ratio only for references that were measured."""
-    found = row(echo=[1000, 1000], ringhold=[500, 600])
-    Report("unary", "command", {}, rows=[found]).write(tmp_path / "report.json")
+    found = row(etcd=[1000, 1000], ringhold=[500, 600])
+    Report("gateway", "command", {}, rows=[found]).write(tmp_path / "report.json")
     (written,) = json.loads((tmp_path / "report.json").read_text())["rows"]
     assert written["systems"]["ringhold"]["medians"]["operations_per_s"] == 550
     assert [run["operations"] for run in written["systems"]["ringhold"]["rounds"]] == [500, 600]
     columns = [column.header for column in row_table([found]).columns]
-    assert "÷ echo" in columns
-    assert "÷ etcd" not in columns
+    assert "÷ etcd" in columns
+    assert "÷ MongoDB" not in columns
 
 
 def test_plan_from_options() -> None:
     """Options override the values of the quick plan."""
-    plan = plan_from(arguments_of(["unary", "--quick", "--engine", "rocksdb", "--row", "get_32", "--rounds", "3"]))
+    plan = plan_from(arguments_of(["gateway", "--quick", "--engine", "rocksdb", "--row", "get_32", "--rounds", "3"]))
     assert (plan.engines, plan.pace.rounds, plan.includes("get_32"), plan.includes("get_1")) == (
         ("rocksdb",),
         3,

@@ -10,7 +10,6 @@ import pytest
 from benchmarks.copies.ledger import Ledger
 from benchmarks.copies.logs import Copies, copies_of
 from benchmarks.copies.records import FIELDS, SMALL_BYTES, Dataset, key_of, order_of, total_of
-from benchmarks.copies.speed import Run, figures_of
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.servers import Server
 from ringhold import Match, Record
@@ -74,15 +73,3 @@ def test_copies_are_counted_from_the_log(tmp_path: Path) -> None:
     log = tmp_path / "node.log"
     log.write_text("\n".join([*map(json.dumps, lines), '{"event": "snapshot_']))
     assert copies_of([Server("", log, None)], since=1) == Copies(2, 1, 1, 9, 2.0, 5.0, {"why": 1})
-
-
-def test_a_copy_that_did_not_end_has_no_ratio() -> None:
-    """The others are compared with rows on the same engine."""
-    times = {"writers": (5.0, 30.0), "bystander": (5.0, None)}
-    runs = [
-        Run(system, variant, 1, copy_s=seconds, join_s=seconds)
-        for variant, pair in times.items()
-        for system, seconds in zip(("rocksdb", "rocksdb-rows"), pair, strict=True)
-    ]
-    figures = figures_of(runs)
-    assert [(each.name, each.value, each.is_reached) for each in figures] == [("speedup_writers", 6.0, True)]

@@ -1,12 +1,13 @@
-"""The benchmark of overload blames Ringhold for no delay of its own, and names the load of each fault."""
+"""The benchmark of overload blames Ringhold for no delay of its own, and its table hides no fault."""
 
 import asyncio
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from math import inf
 
-from benchmarks.manual import overload_remarks
+from benchmarks.manual import overload_table
 from benchmarks.overload import OverloadRun, Shares
 from benchmarks.overload_callers import NOT_OFFERED, OK, in_free_thread
 
@@ -25,9 +26,12 @@ def test_no_request_waits_for_a_thread():
         assert asyncio.run(reasons(send)) == [OK, OK, NOT_OFFERED, OK]
 
 
-def test_the_remarks_name_the_load_of_each_fault():
-    """Also that of a cluster which has not recovered."""
-    run = OverloadRun(3, 1, 1, 1, Shares(1, 1), [], 9, Counter(IN_DOUBT=2), recovery_s=inf, elections=0)
-    remarks = overload_remarks({("writes", "grpc", 3): run})
-    assert "still not normal 30 s after a load (writes, plain gRPC, 3 times)" in remarks
-    assert "2 `IN_DOUBT` (writes, plain gRPC, 3 times)" in remarks
+def test_the_table_has_the_spread_and_every_fault():
+    """A fault of one round shows although the median hides that round. Without faults, there is only the table."""
+    good = OverloadRun(3, 0.9, 1, 1, Shares(1, 1), [0.2], 9, Counter(), recovery_s=1, elections=0)
+    bad = replace(good, goodput=0.1, errors=Counter(IN_DOUBT=2), recovery_s=inf, elections=1)
+    assert overload_table({"Writes": [good]}).endswith("| Writes | 90 | 90 | 90 | 200 |")
+    assert overload_table({"Writes": [good, bad, good]}).endswith(
+        "| Writes | 90 | 10 | 90 | 200 |\n\n"
+        "2 calls failed with `IN_DOUBT`. Leader changes: 1. Latency was still high 30 s after a load."
+    )

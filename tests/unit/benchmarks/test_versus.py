@@ -1,6 +1,8 @@
 """Tests the records, the checks of answers and the tables of the comparison with other systems."""
 
 import json
+import re
+import shutil
 from collections import Counter
 from datetime import datetime
 from itertools import islice
@@ -13,9 +15,10 @@ import pytest
 from benchmarks import ghz, manual
 from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
 from benchmarks.errors import BenchmarkFailed, InvalidRun
-from benchmarks.figures import Percentiles, Row, Run
+from benchmarks.figures import Percentiles, Row, Run, rate
 from benchmarks.report import Report, wide_console
-from benchmarks.versus import comparison, gateway, lookups, records, scaling, transactions, unique
+from benchmarks.systems import name_of
+from benchmarks.versus import comparison, gateway, lookups, records, scaling, transactions
 from benchmarks.versus.program import (
     Task,
     call_at_once,
@@ -29,6 +32,7 @@ from benchmarks.versus.program import (
 from ringhold.node.config import PARTITIONS_DEFAULT
 from ringhold.ring.hashing import partition_of
 
+OURS = name_of("rocksdb")
 STORED = 3 * records.PER_CITY
 
 
@@ -67,24 +71,24 @@ def test_capacity_is_that_of_the_busiest_node() -> None:
     }
     rows = [Row("plain_set", "Set", runs)]
     assert [(each.value, each.is_reached) for each in scaling.figures_of(rows)] == [(3, True)]
-    assert "| Set | 1,000 (500 to 1,000) | 1.80 (1.50 to 3.00) | 3.00 (2.00 to 4.00) |" in scaling.capacities(rows)
+    assert "| Set | 1,000 | 1.80 | 3.00 | 2.00 | 4.00 |" in scaling.capacities(rows)
 
 
 def test_the_gateway_tables_compare_with_etcd_and_the_baseline() -> None:
     """The printed table has the ratios. The page leaves out the baseline, and shows TLS in its engine's column."""
     ours, baseline, etcd = ([Run(calls, 1.0, 1.0, Percentiles(500 / calls, 2, 2))] for calls in (1000, 250, 2000))
-    runs = {manual.OURS: ours, f"{manual.OURS}, baseline": baseline, "etcd": etcd}
+    runs = {OURS: ours, f"{OURS}, baseline": baseline, "etcd": etcd}
     rows = [
         Row("get", "Get", runs),
-        Row("secured_index", "TLS", {f"{manual.OURS}, TLS": ours}),
+        Row("secured_index", "TLS", {f"{OURS}, TLS": ours}),
         Row("get_1", "1", runs),
     ]
     line = "| Get; rocksdb | 1,000 | 0.50 (0.50 to 0.50) | 1,000 | 0.25 (0.25 to 0.25) | 0.5 | 0.25 (0.25 to 0.25) |"
     assert line in gateway.summary(rows)
     page = manual.gateway_tables(rows).splitlines()
-    assert {"| Get | 1,000 (1,000) | 2,000 (500) |", "| TLS | 1,000 (1,000) |  |", "| 1 | 0.5 (2) | 0.25 (2) |"} <= {
-        *page
-    }
+    assert "| Get | 1,000 | 2,000 | 1,000 | 500 |" in page
+    assert "| TLS | 1,000 |  | 1,000 |  |" in page
+    assert "| 1 | 0.5 | 0.25 | 2 | 2 |" in page
 
 
 def test_one_failed_call_of_ghz_invalidates_the_run() -> None:
@@ -124,36 +128,15 @@ async def test_a_wrong_answer_fails_the_run() -> None:
 def test_tables_have_what_was_measured() -> None:
     """A system that lacks a row has empty cells and no figure there, and one that was not measured has no column."""
     fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (300, 100))
-    rows = [Row("get_1", "Get", {manual.OURS: slow, "etcd": fast}), Row("set_1", "Set", {manual.OURS: fast})]
-    assert manual.comparison(rows).splitlines() == [
-        "| Per second | Ringhold, rocksdb | etcd |",
+    rows = [Row("get_1", "Get", {OURS: slow, "etcd": fast}), Row("set_1", "Set", {OURS: fast})]
+    assert manual.by_system("Per second", rows, {"": rate}).splitlines() == [
+        "| Per second | RocksDB | etcd |",
         "|---|--:|--:|",
         "| Get | 100 | 300 |",
         "| Set | 300 |  |",
     ]
-    assert manual.headline(rows) == ""
-    assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
-
-
-def test_queries_are_judged_by_their_peers_and_by_find() -> None:
-    """Each engine has its own figure."""
-    fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (400, 100))
-    rows = [
-        Row("equality_16", "Equality", {manual.OURS: slow}),
-        Row("find_16", "Find", {manual.OURS: fast}),
-        Row("filtered_page", "Page", {manual.OURS: fast, manual.name_of("sqlite"): slow, "sharded MongoDB": fast}),
-    ]
-    report = Report("lookups", "", {}, rows)
-    report.figures += lookups.figures_of(rows)
-    assert [(each.value, each.is_reached) for each in report.figures] == [(1, True), (0.25, False), (0.25, False)]
-
-
-def test_a_unique_index_is_judged_by_the_cpu_of_the_nodes() -> None:
-    """That of the client is the same for both indexes, and would hide a part of the cost."""
-    plain, claimed = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1), client_cpu_s=count)] for count in (500, 100))
-    rows = [Row("batch_100", "Batch", {manual.OURS: claimed, manual.OURS + unique.PLAIN_SUFFIX: plain})]
-    assert [(each.value, each.is_reached) for each in unique.figures_of(rows)] == [(5, False)]
-    assert manual.unique_table(rows).endswith("| Batch | 5 |")
+    figures = comparison.figures_against(rows, comparison.TARGETS)
+    assert [(each.name, each.is_reached) for each in figures] == [("get_1_of_etcd_rocksdb", False)]
 
 
 def test_transfers_cross_partitions() -> None:
@@ -171,68 +154,48 @@ def test_a_wrong_total_fails_the_run() -> None:
         transactions.check_total("etcd", [balances[0] - 5, *balances[1:]])
 
 
-def test_transfers_are_judged_by_other_rows() -> None:
-    """A transfer is divided by a Set with the client's CPU, and few accounts by many."""
-    runs = {"set_1": (600, 1), "transfer_1": (100, 3), "transfer_64": (1_000, 9), "transfer_hot": (300, 9)}
-    report = Report("transactions", "", {})
-    for name, (calls, latency) in runs.items():
-        run = Run(calls, 1.0, 1.0, Percentiles(latency, 9, 9), client_cpu_s=0.5, slowest_s=0.7)
-        report.rows.append(Row(name, name, {manual.OURS: [run]}))
-    report.figures += transactions.figures_of(report.rows)
-    report.facts |= transactions.facts_of(report.rows)
-    assert [(round(each.value, 2), each.is_reached) for each in report.figures] == [(3, True), (6, False), (0.3, True)]
-    assert "the slowest call takes 0.70 s" in report.facts[f"transfer_hot: {manual.OURS}"]
+def test_the_page_has_a_section_for_each_stage() -> None:
+    """No stage measures for minutes and then finds no place for its table, and no table lacks its stage."""
+    assert sorted(re.findall(r"<!-- measured: (\w+) -->", manual.PAGE.read_text())) == sorted(manual.STAGES)
 
 
-def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
-    """Single calls appear with their latencies."""
-    ours = [Run(100, 1.0, 1.0, Percentiles(2, 5, 9))]
-    theirs = [Run(400, 1.0, 1.0, Percentiles(1, 1, 1))]
-    runs = {manual.OURS: ours, manual.name_of("sqlite"): ours, "etcd": theirs}
-    reports = {name: Report(name, "", {}, [Row(name, name, runs)]) for name in ("unary", "batches", "bulk")}
-    assert {"| unary | 2 (5) | 2 (5) |", "| bulk | 100 | 100 |"} <= set(manual.rates(reports).splitlines())
+def test_the_readme_agrees_with_the_page() -> None:
+    _, shown, _ = manual.split_at(manual.README.read_text(), "headline")
+    assert shown.strip() == manual.headline(manual.PAGE.read_text())
 
 
-def test_pages_have_the_sections_of_the_stages() -> None:
-    """No stage measures for minutes and then finds no place for its table."""
-    results = ["comparison", "secured", "declared", "rates", "failover", "memory", "overload", "transactions"]
-    results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique", "ycsb", "maintenance"]
-    results += ["gateway", "partitions"]
-    for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, ["shortcuts"]), (manual.README, ["headline"])):
-        assert manual.with_sections(page.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
+def test_a_failed_stage_loses_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The failed stage keeps its old table. The next one reaches the page and the README, with its release."""
 
+    def measure(name: str, *_: object) -> Report:
+        if name == "gateway":
+            raise OSError("disk full")
+        runs = {OURS: [Run(77, 1.0, 1.0, Percentiles(1, 1, 1))]}
+        return Report(name, "", {}, [Row("equality_16", lookups.ROWS["equality_16"][0], runs)])
 
-def test_the_comparison_rewrites_its_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rates and the headline each reach their page, in tables that are narrow enough for the site."""
-    runs = {each: [Run(100, 1.0, 1.0, Percentiles(1, 1, 1))] for each in (*manual.HEADLINE_SYSTEMS, "MongoDB")}
-    names = {"comparison": [*comparison.CLIENT_ROWS], "lookups": [*lookups.ROWS, *lookups.PAGE_ROWS]}
-    reports = {table: Report(table, "", {}, [Row(name, "@new", runs) for name in names[table]]) for table in names}
-    monkeypatch.setattr(manual, "measure", lambda table, *_: reports[table])
-    monkeypatch.setattr(manual, "origin", lambda *_: "")
-    total = sum(map(len, names.values()))
-    expected_rows = {"PAGE": total, "README": len(manual.HEADLINE_ROWS)}
-    for page in expected_rows:
-        (tmp_path / page).write_text(getattr(manual, page).read_text())
-        monkeypatch.setattr(manual, page, tmp_path / page)
-    manual.comparison_stage(manual.PLAN, {})
-    for page, count in expected_rows.items():
-        text = (tmp_path / page).read_text()
-        assert text.count("| @new |") == count
-        assert max(line.count("|") - 1 for line in text.splitlines()) <= 7
+    for page in ("PAGE", "README"):
+        monkeypatch.setattr(manual, page, Path(shutil.copy(getattr(manual, page), tmp_path)))
+    monkeypatch.setattr(manual, "measure", measure)
+    machine = dict.fromkeys(("python", "etcd", "mongod", "postgres"), "1.0") | {"ringhold": "9.9", "processor": "Z80"}
+    _, old_table, _ = manual.split_at(manual.PAGE.read_text(), "gateway")
+    assert manual.run_stages(["gateway", "lookups"], machine) == ["gateway"]
+    assert old_table in manual.PAGE.read_text()
+    assert "| 77 |\n\nMeasured with Ringhold 9.9 on Z80;" in manual.PAGE.read_text()
+    assert "| Index lookup, Python client |  | 77 |  |  |" in manual.README.read_text()
 
 
 def test_a_failed_run_keeps_its_finished_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The figure of a load is written, and marked, even if a store then fails to reopen."""
 
     def load_and_fail(report: Report, *_: object) -> None:
-        report.rows.append(Row("load", "Load", {manual.OURS: [Run(500, 2.0, 1.0, Percentiles(1, 2, 3))]}))
+        report.rows.append(Row("load", "Load", {OURS: [Run(500, 2.0, 1.0, Percentiles(1, 2, 3))]}))
         raise BenchmarkFailed("not ready")
 
     monkeypatch.setitem(TABLES, "comparison", load_and_fail)
     monkeypatch.setattr("benchmarks.__main__.RESULTS", tmp_path)
     assert not run_and_publish("comparison", manual.PLAN, Report("comparison", "", {}), wide_console())
     (written,) = (json.loads(each.read_text()) for each in tmp_path.iterdir())
-    assert written["rows"][0]["systems"][manual.OURS]["medians"]["operations_per_s"] == 250
+    assert written["rows"][0]["systems"][OURS]["medians"]["operations_per_s"] == 250
     assert "Incomplete" in written["facts"]
 
 

@@ -1,1 +1,0 @@
-"""Data that is larger than the cache, on an emulated slow disk."""

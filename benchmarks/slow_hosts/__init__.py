@@ -1,1 +1,0 @@
-"""Clusters whose nodes have a CPU limit and a distance between them."""
