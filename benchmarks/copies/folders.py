@@ -65,7 +65,6 @@ def loaded_folder(parent: Path, dataset: Dataset, progress: Progress) -> Path:
             if dataset.engine == "rocksdb":
                 wait_for_compactions(cluster, progress)
 
-    # An earlier release can't open a cluster that this version has founded.
     return made_once(parent / dataset.name, fill)
 
 

@@ -1,7 +1,7 @@
 """The background work of the SQLite engine, in steps: rewriting the file, converting large values, returning space.
 
-A step runs in a thread. A write waits for at most one step (docs/operate/performance.md has their times). Work that the
-device has no room for waits. See docs/internals/storage.md.
+A step runs in a thread. A write waits for at most one step. Work that the device has no room for waits.
+See docs/internals/storage.md.
 """
 
 import logging
