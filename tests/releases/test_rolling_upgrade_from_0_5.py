@@ -10,7 +10,7 @@ from support.releases import FORMAT_6
 
 from ringhold import Client, DuplicateValue, Set
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 OLD_PROGRAM = """
 import sys, ringhold

@@ -1,0 +1,52 @@
+"""The rolling upgrade from 0.6.0, under load from both releases of the Python client and from plain stubs (P14)."""
+
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from releases.rolling_upgrades import replace_nodes, run_command
+from support.changing_cluster import changing_cluster
+from support.nodes import wait_until
+from support.releases import FORMAT_7
+from support.stock_clients import GUIDE_CONFIG, ClientProcess, StockClient, guide_block, summarize
+
+pytestmark = pytest.mark.long
+
+TESTS = Path(__file__).parents[1]
+PLAIN_STUBS = [sys.executable, str(TESTS / "cluster" / "programs" / "plain_stubs.py"), guide_block("python")]
+PAUSE_MS = 200
+
+
+def start(name, command, cluster, folder):
+    client = StockClient(name, command, [node.grpc for node in cluster.nodes], GUIDE_CONFIG)
+    return ClientProcess(client, "load", PAUSE_MS, folder)
+
+
+def wait_for_calls(stock, earlier):
+    since = time.time()
+    wait_until(lambda: stock.has_progressed(since), "the plain stubs make calls")
+    wait_until(lambda: any(call.began >= since for call in earlier.calls()), "the client of 0.6.0 makes calls")
+
+
+@pytest.mark.timeout(900)
+def test_nodes_of_0_6_are_upgraded_one_by_one_and_can_go_back(tmp_path):
+    """No call of any client fails, the current client's history is linearizable, and the replicas stay equal."""
+    variables = [f"{name}={value}" for name, value in FORMAT_7.environment.items()]
+    earlier_client = ["env", *variables, sys.executable, "-P", str(TESTS / "releases" / "load_program.py")]
+    with (
+        changing_cluster(tmp_path, 3, "--partitions", "8", release=FORMAT_7, pace=0.5) as cluster,
+        ExitStack() as processes,
+    ):
+        stock = start("plain stubs", PLAIN_STUBS, cluster, tmp_path)
+        processes.callback(stock.kill)
+        earlier = start("client of 0.6.0", earlier_client, cluster, tmp_path)
+        processes.callback(earlier.kill)
+
+        wait_for_calls(stock, earlier)
+        for _ in replace_nodes(cluster, FORMAT_7):
+            wait_for_calls(stock, earlier)
+        run_command(cluster, "cluster", "upgrade")
+        run_command(cluster, "scrub", "--all")
+        assert summarize({each.name: each.finish() for each in (stock, earlier)}) == {}
