@@ -1,15 +1,18 @@
-"""A local directory that 0.5.0 has written. `make release-fixtures` runs this module."""
+"""Local directories that earlier releases have written. `make release-fixtures` runs this module."""
 
 import tempfile
 from pathlib import Path
 
-from releases.stopped_clusters import HERE, pack
-from support.releases import FORMAT_6
+from releases.stopped_clusters import HERE, RELEASES, pack
 
-FIXTURE = HERE / "fixtures" / "local-format-6.tar.xz"
+VERSIONS = (6, 7)
+"""The storage formats of the releases that have local directories."""
+
+TTL_S = 50 * 365 * 24 * 3600
+"""From format 7 on, a TTL counts down while the directory is closed, so it must outlast the fixture."""
 
 PROGRAM = """
-import sys
+import sys, time
 from ringhold import Client
 
 with Client.local(sys.argv[1], timeout=60) as client:
@@ -18,9 +21,22 @@ with Client.local(sys.argv[1], timeout=60) as client:
     for number in range(10):
         notes.set(f"note/{number}", {"topic": "opera" if number < 2 else "jazz"})
     client.set("session", "7", ttl=3600)
+    client.set("written_at", str(time.time()), ttl=int(sys.argv[2]))
 """
 
-if __name__ == "__main__" and not FIXTURE.exists():
+
+def fixture_path(version):
+    return HERE / "fixtures" / f"local-format-{version}.tar.xz"
+
+
+def write_fixture(version):
     with tempfile.TemporaryDirectory() as name:
-        FORMAT_6.python("-c", PROGRAM, name).check_returncode()
-        pack(Path(name), FIXTURE, ("*.log", "ballast", "cluster-secret"))
+        done = RELEASES[version].python("-c", PROGRAM, name, str(TTL_S))
+        assert done.returncode == 0, done.stderr
+        pack(Path(name), fixture_path(version), ("*.log", "ballast", "cluster-secret"))
+
+
+if __name__ == "__main__":
+    for each_version in VERSIONS:
+        if not fixture_path(each_version).exists():
+            write_fixture(each_version)

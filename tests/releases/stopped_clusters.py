@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.nodes import NodeProcess, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -26,7 +26,7 @@ from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
-RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3, 4: FORMAT_4, 5: FORMAT_5, 6: FORMAT_6}
+RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3, 4: FORMAT_4, 5: FORMAT_5, 6: FORMAT_6, 7: FORMAT_7}
 ENGINES = ("sqlite", "rocksdb")
 PARTITIONS = 4
 ATTEMPTS_MAX = 4

@@ -1,9 +1,10 @@
-"""Local directories of 0.5.0."""
+"""Local directories of 0.5.0 and 0.6.0."""
 
+import time
 from pathlib import Path
 
 import pytest
-from releases.local_directory import FIXTURE
+from releases.local_directory import TTL_S, fixture_path
 from releases.stopped_clusters import unpack
 from support.releases import FORMAT_6
 
@@ -13,15 +14,30 @@ from ringhold.ring.topology import FEATURE_LEVEL
 READER = "import sys, ringhold; print(ringhold.Client.local(sys.argv[1], timeout=60).get('session').value)"
 
 
+def check_notes(client: Client) -> None:
+    assert client.admin.status().feature_level == FEATURE_LEVEL
+    assert len(list(client.scan(prefix="note/"))) == 10
+    assert sorted(each.key for each in client.query({"topic": "opera"})) == [b"note/0", b"note/1"]
+
+
 @pytest.mark.long
-def test_it_opens_with_all_data_at_the_current_feature_level(tmp_path: Path) -> None:
+def test_a_directory_of_0_5_opens_with_all_data_at_the_current_feature_level(tmp_path: Path) -> None:
     """It has no wall time, so its TTLs continue where they stood."""
-    unpack(FIXTURE, tmp_path)
+    unpack(fixture_path(6), tmp_path)
     with Client.local(tmp_path, timeout=60) as client:
-        assert client.admin.status().feature_level == FEATURE_LEVEL
-        assert len(list(client.scan(prefix="note/"))) == 10
-        assert sorted(each.key for each in client.query({"topic": "opera"})) == [b"note/0", b"note/1"]
+        check_notes(client)
         assert 3_400 < client.get("session").ttl_s <= 3_600
+
+
+@pytest.mark.long
+def test_a_directory_of_0_6_opens_with_all_data(tmp_path: Path) -> None:
+    """Its TTLs have counted down since it was written."""
+    unpack(fixture_path(7), tmp_path)
+    with Client.local(tmp_path, timeout=60) as client:
+        check_notes(client)
+        record = client.get("written_at")
+        closed_s = max(0.0, time.time() - float(record.value))
+        assert record.ttl_s == pytest.approx(TTL_S - closed_s, abs=200)
 
 
 @pytest.mark.exhaustive

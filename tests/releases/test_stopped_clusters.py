@@ -75,8 +75,10 @@ def test_format_2_is_served(source, engine, tmp_path):
         pytest.param(4, 3, "sqlite", marks=pytest.mark.exhaustive),
         pytest.param(5, 4, "rocksdb", marks=pytest.mark.exhaustive),
         pytest.param(5, 4, "sqlite", marks=pytest.mark.long),
-        (6, 5, "rocksdb"),
-        pytest.param(6, 5, "sqlite", marks=pytest.mark.long),
+        pytest.param(6, 5, "rocksdb", marks=pytest.mark.long),
+        pytest.param(6, 5, "sqlite", marks=pytest.mark.exhaustive),
+        (7, 6, "rocksdb"),
+        pytest.param(7, 6, "sqlite", marks=pytest.mark.long),
     ],
 )
 def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
