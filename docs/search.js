@@ -1,8 +1,7 @@
 /* Ranks the results of the site's search.
 
-Sphinx gives the same score to every page that has any word of the query in any heading, orders those pages
-alphabetically, and puts Python attributes above them. This scorer ranks a page by the heading that matches the query
-best, and links to that heading. */
+Sphinx gives the same score to every page that has any word of the query in any heading, and orders those pages
+alphabetically. This scorer ranks a page by the heading that matches the query best, and links to that heading. */
 
 const SECTION_WEIGHTS = { reference: 0.95, internals: 0.5 };
 
@@ -39,17 +38,9 @@ function bestHeading(page, query) {
   return best;
 }
 
-/* A Python object comes first only if the query looks like code, as `get_many` and `KeyNotFound` do. */
-function objectScore(name, query, score) {
-  const isNamed = `.${name}`.toLowerCase().endsWith(`.${query.toLowerCase()}`);
-  if (!isNamed) return score / 10;
-  return /[_.]|[a-z][A-Z]/.test(query) ? 200 : score;
-}
-
 Scorer.score = (result) => {
-  const [page, name, , , score, , kind] = result;
+  const [page, , , , score, , kind] = result;
   const query = new URLSearchParams(location.search).get("q").trim();
-  if (kind === SearchResultKind.object) return objectScore(name, query, score);
   if (kind === SearchResultKind.index) return score;
   const heading = bestHeading(page, stems(query));
   // The results of one page become equal, so Sphinx lists the page once.

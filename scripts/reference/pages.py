@@ -10,6 +10,7 @@ from .errors import errors_table
 from .grpc_methods import service_sections
 from .log_events import MEANINGS, log_event_tables
 from .metrics import metrics_table
+from .python_api import python_sections
 from .renames import rename_tables
 from .rest_routes import rest_sections
 from .settings import settings_tables
@@ -19,6 +20,7 @@ BEGIN, END = "<!-- written by `make reference` -->\n", "<!-- end of what `make r
 
 
 GENERATORS: Mapping[str, Callable[[], str]] = {
+    "python.md": python_sections,
     "cli.md": command_sections,
     "rest.md": rest_sections,
     "grpc.md": service_sections,
