@@ -82,26 +82,28 @@ def test_every_page_is_listed() -> None:
 
 
 def test_guides_describe_a_new_cluster() -> None:
-    """Only the page on upgrades speaks of releases and feature levels. The tag of an image is no such mention."""
+    """Only the pages on upgrades speak of releases and feature levels. The tag of an image is no such mention."""
     earlier = re.compile(
         r"feature[\s-]+levels?\b|\blevel\s+[1-9]\b|storage\s+format\s+\d"
         r"|(?<![\w.:])(?<!newTag: )0\.\d\.0\b(?!\.\d)|\b(?:earlier|older|previous)\s+releases?\b",
         re.IGNORECASE,
     )
     assert len(earlier.findall("A node of 0.2.0, or at\nlevel 3. Not ringhold:0.3.0, 127.0.0.1 or 0.0.0.0.")) == 2
-    guides = [page for page in PAGES if page.parent.name in {"guide", "operate"} and page.name != "upgrade.md"]
+    guides = [
+        page for page in PAGES if page.parent.name in {"guide", "operate"} and not page.name.startswith("upgrade")
+    ]
     assert len(guides) > 30
     assert [(page.name, found) for page in guides for found in earlier.findall(page.read_text())] == []
 
 
 @pytest.mark.parametrize("kind", [Client, Admin])
 def test_every_method_is_listed(kind: type) -> None:
-    """Without the site, the page of the Python client still names each method that is not deprecated."""
+    """The page of the Python client has a section for each method that is not deprecated."""
     page = (ROOT / "docs" / "reference" / "python.md").read_text()
     methods = {name for name, member in vars(kind).items() if callable(member) and name[0] != "_"}
     methods -= getattr(kind, "_old_members", set())
     assert methods
-    assert sorted(name for name in methods if not re.search(rf"`{name}[`(]", page)) == []
+    assert sorted(name for name in methods if f"\n#### {kind.__name__}.{name}\n" not in page) == []
 
 
 def test_python_parses() -> None:
