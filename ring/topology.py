@@ -20,7 +20,7 @@ from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
 FEATURE_LEVEL = 6
-"""The highest feature level that this release supports. docs/operate/upgrade.md lists what each level enables."""
+"""The highest feature level that this release supports. docs/operate/upgrade-older.md lists what each level enables."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
 EPOCH_MAX = 2**63 - 1

@@ -263,7 +263,7 @@ def other_format_error(folder: Path, version: int) -> FolderError:
     if version == 1:
         return FolderError(
             f"the data directory {folder} has storage format 1: stop all nodes of the cluster, and convert "
-            "their directories with `ringhold upgrade DIR...` (docs/operate/upgrade.md)"
+            "their directories with `ringhold upgrade DIR...` (docs/operate/upgrade-older.md)"
         )
     if version == UPGRADING_FORMAT:
         return FolderError(f"`ringhold upgrade` was interrupted in the data directory {folder}: run that command again")

@@ -1,7 +1,7 @@
 """Cuts the chunks of a group from one engine view, for targets of version 0.3.0 and earlier.
 
 Such a copy is the state at its beginning. It fails if the engine closes the view, or the leader compacts the log after
-it, before the last chunk. See docs/operate/upgrade.md.
+it, before the last chunk. See docs/operate/upgrade-older.md.
 """
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest

@@ -1,4 +1,7 @@
-"""`upgrade`: converts the data directories of a stopped cluster from storage format 1. See docs/operate/upgrade.md."""
+"""`upgrade`: converts the data directories of a stopped cluster from storage format 1.
+
+See docs/operate/upgrade-older.md.
+"""
 
 from pathlib import Path
 from typing import Annotated
