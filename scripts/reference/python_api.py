@@ -186,7 +186,7 @@ def entry(name: str, public: object) -> str:
         function = definition_of(public)
         text = signature(name, function, public.__module__) + prose(ast.get_docstring(function))
     elif not isinstance(public, type):
-        text = f"\nA type alias for `{alias_of(name)}`.\n"
+        text = f"\nA type alias for `{alias_of(name, public)}`.\n"
     elif name.startswith("Async"):
         twin = name.removeprefix("Async")
         text = f"\n[`{twin}`](#{twin.lower()}) for asyncio.\n"
@@ -195,10 +195,10 @@ def entry(name: str, public: object) -> str:
     return f"\n### {name}\n{text}"
 
 
-def alias_of(name: str) -> str:
+def alias_of(name: str, alias: object) -> str:
     """A type alias does not know its module, so this looks for the assignment in those that have the name."""
     for module in sorted(each for each in sys.modules if each.startswith("ringhold.api.")):
-        if name in vars(sys.modules[module]):
+        if vars(sys.modules[module]).get(name) is alias:
             for statement in statements_of(module):
                 match statement:
                     case ast.Assign([ast.Name(found)], value) | ast.AnnAssign(ast.Name(found), _, value) if (
