@@ -43,8 +43,9 @@ SYSTEMS = {name_of(engine): title for engine, title in ENGINES.items()} | {each:
 PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
 """The server and the client of each other system."""
 
-COMPARISON_ROWS = frozenset(("get_1", "get_64", "set_1", "set_64", "page"))
+COMPARISON_ROWS = frozenset(("get_1", "get_64", "set_1", "set_64"))
 LOOKUP_ROWS = frozenset(("unique_16", "equality_1", "equality_16", lookups.FILTERED_PAGE))
+TRANSFER_ROWS = frozenset(("transfer_1", "transfer_64", "function_64"))
 BUDGET_MIB = 512
 OVERLOAD_ROWS = {
     "Writes, plain gRPC": overload.Trial("writes", "grpc", 3),
@@ -198,7 +199,7 @@ def lookups_stage(machine: Machine) -> str:
 
 
 def transactions_stage(machine: Machine) -> str:
-    report = measure("transactions", PLAN, machine)
+    report = measure("transactions", replace(PLAN, rows=TRANSFER_ROWS), machine)
     return by_system("Per second", report.rows, {"": rate})
 
 
