@@ -25,11 +25,10 @@ class LegacyService:
     async def set(
         self, request: legacy_pb2.SetRequest, deadline: float, user: Permissions | None = None
     ) -> legacy_pb2.SetResponse:
-        entry = kv_pb2.IndexEntry(name=request.index, value=request.index_value)
-        indexes = [entry] if request.index or request.index_value else []
-        await self._gateway.mutate(
-            kv_pb2.SetRequest(key=request.key, value=request.value, indexes=indexes), deadline, user
-        )
+        write = kv_pb2.SetRequest(key=request.key, value=request.value)
+        if request.index or request.index_value:
+            write.indexes.add(name=request.index, value=request.index_value)
+        await self._gateway.mutate(write, deadline, user)
         return legacy_pb2.SetResponse()
 
     async def delete(
