@@ -340,8 +340,8 @@ class RunningNode:
         self.membership.save_start()
         inbox, source = self.replication.inbox, self.snapshots.source
         server = peer_server or self.peer_service
-        read_now, riders = self.gateway.leader.read_now, [self.topology_contact]
-        self.peering.start(server=server, groups=inbox, snapshots=source, riders=riders, read_now=read_now)
+        leader, riders = self.gateway.leader, [self.topology_contact]
+        self.peering.start(server=server, groups=inbox, snapshots=source, riders=riders, packed_server=leader)
         await self.membership.gossip.start()
         self.supervisor.spawn("startup", self._run())
 

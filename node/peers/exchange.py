@@ -1,8 +1,8 @@
 """Requests to peers and their replies, many in one frame.
 
 Replies are matched to requests by their ids. A failed request raises an error that says whether the peer may have
-received it. The contents of requests do not matter here, except that reads of one key are packed into parallel lists,
-because a message for each would cost more than the read. See docs/internals/network.md.
+received it. The contents of requests do not matter here, except that reads of one key and single commands are packed
+into parallel lists, because a message for each costs much of the work itself. See docs/internals/network.md.
 """
 
 import asyncio
@@ -17,8 +17,11 @@ from ...api.errors import Reason
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Failure,
     Frame,
+    PackedCommands,
+    PackedOutcomes,
     PackedReads,
     PackedRows,
+    ProposeRequest,
     ReadReply,
     ReadRequest,
     Reply,
@@ -40,12 +43,13 @@ CHECK_INTERVAL_S_MIN = 0.005
 """Each check for timeouts visits all pending requests of a peer. So a request may wait this much longer."""
 Message = TypeVar("Message")
 
-PackedRead: TypeAlias = tuple[int, int, int, bytes]
-"""The request's id, its timeout in milliseconds, the group and the key."""
+PackedCall: TypeAlias = tuple[int, int, int, bytes]
+"""The request's id, its timeout in milliseconds, the group, and the key of a read or the encoded command."""
 PackedRow: TypeAlias = tuple[bytes, int, int, bool]
 """The row (empty if there is none), and the `term`, `log_time_ms` and `versions_may_return` of a ReadReply."""
-ReadNow: TypeAlias = Callable[[int, bytes], PackedRow | None]
-"""Reads a key of a group linearizably, without waiting. After None, the read goes to the `RequestServer`."""
+PackedOutcome: TypeAlias = tuple[bytes, int, int, int, float, float, float]
+"""An entry of PackedOutcomes, without its id."""
+PackedAnswer: TypeAlias = Callable[[PackedOutcome | Reply], None]
 
 
 class RequestNotSent(Exception):
@@ -61,6 +65,16 @@ class RequestServer(Protocol):
 
     def serve(self, request: Request, respond: Respond) -> None:
         """Call `respond` exactly once, now or later. The exchange sets the id of the reply."""
+
+
+class PackedServer(Protocol):
+    """Answers packed calls. Those that it declines go to the `RequestServer`."""
+
+    def read_now(self, group: int, key: bytes) -> PackedRow | None:
+        """Read a key linearizably, without waiting. Returns None to decline."""
+
+    def propose_now(self, group: int, encoded: bytes, timeout_s: float, answer: PackedAnswer) -> bool:
+        """Propose a command, and call `answer` exactly once, now or later. Returns False to decline."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +105,7 @@ class PendingRequest:
     check_at: float
     overtime_s: float
     is_working: Callable[[], bool] | None
-    is_packed: bool = False
+    packed_as: type[PackedReads | PackedCommands] | None = None
     is_sent: bool = False
     bytes_at_check: int = 0
 
@@ -107,9 +121,11 @@ class RequestQueue(SendQueue[Frame]):
         self.timer: asyncio.TimerHandle | None = None
         self.check_at = inf
         """When the timer checks the pending requests. One timer serves all, because almost none times out."""
-        self.accepts_packed_reads = False
+        self.accepts_packed = False
         self.requests: list[Request] = []
-        self.reads: list[PackedRead] = []
+        self.reads: list[PackedCall] = []
+        self.commands: list[PackedCall] = []
+        self.outcomes: list[tuple[int, *PackedOutcome]] = []
         self.replies: list[Reply] = []
         self.reply_sizes: list[int] = []
         self.reply_bytes = 0
@@ -122,19 +138,19 @@ class RequestQueue(SendQueue[Frame]):
     @property
     def expects_more(self) -> bool:
         """Whether more messages are likely to follow those that wait, so that it pays to wait for them."""
-        return (len(self.pending) > 1 or len(self.replies) > 1) and self.unsent() > 0
+        return (len(self.pending) > 1 or len(self.replies) + len(self.outcomes) > 1) and self.unsent() > 0
 
     def unsent(self) -> int:
-        return len(self.requests) + len(self.reads) + len(self.replies)
+        return len(self.requests) + len(self.reads) + len(self.commands) + len(self.replies) + len(self.outcomes)
 
     def take_frame(self) -> Frame:
         """Replies have priority over requests, because they have been waiting for longer.
 
-        Packed reads have a budget of their own, or a steady load of large writes would leave no room for them.
+        Each packed list has a budget of its own, or a steady load of large writes would leave no room for it.
         """
         budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
         self.numbers.sent += 1
-        frame = Frame(number=self.numbers.sent, accepts_packed_reads=True)
+        frame = Frame(number=self.numbers.sent, accepts_packed=True)
         if self.replies:
             count = budget.fit(self.reply_sizes)
             frame.replies.extend(remove_first(self.replies, count))
@@ -148,20 +164,31 @@ class RequestQueue(SendQueue[Frame]):
                 self.pending[request.id].is_sent = True
             frame.requests.extend(requests)
         if self.reads:
-            budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
-            count = budget.fit(len(read[-1]) for read in self.reads)
-            ids, timeouts_ms, groups, keys = zip(*remove_first(self.reads, count), strict=True)
-            for request_id in ids:
-                self.pending[request_id].is_sent = True
+            ids, timeouts_ms, groups, keys = self._take_packed(self.reads)
             frame.reads.MergeFrom(PackedReads(ids=ids, timeouts_ms=timeouts_ms, groups=groups, keys=keys))
+        if self.commands:
+            ids, timeouts_ms, groups, encoded = self._take_packed(self.commands)
+            frame.commands.MergeFrom(PackedCommands(ids=ids, timeouts_ms=timeouts_ms, groups=groups, commands=encoded))
+        if self.outcomes:
+            columns = zip(*remove_first(self.outcomes, self._config.frame_messages_max), strict=True)
+            for field, column in zip(outcome_lists(frame.outcomes), columns, strict=True):
+                field.extend(column)
         return frame
+
+    def _take_packed(self, calls: list[PackedCall]) -> list[tuple[Any, ...]]:
+        """Remove the calls that fit into a frame, and return them as parallel lists."""
+        budget = FrameBudget(self._config.frame_messages_max, self._config.frame_bytes_max)
+        taken = remove_first(calls, budget.fit(len(call[-1]) for call in calls))
+        for call in taken:
+            self.pending[call[0]].is_sent = True
+        return list(zip(*taken, strict=True))
 
 
 class Exchange:
     """Sends requests to peers, and passes theirs to the server that `start` names."""
 
     _server: RequestServer
-    _read_now: ReadNow | None
+    _packed_server: PackedServer | None
 
     def __init__(self, *, links: Links, supervisor: Supervisor, config: ExchangeConfig | None = None) -> None:
         self._links = links
@@ -174,10 +201,10 @@ class Exchange:
             name="frames", supervisor=supervisor, on_session_ended=lambda queue: self.session_ended(queue.session)
         )
 
-    def start(self, server: RequestServer, read_now: ReadNow | None = None) -> None:
+    def start(self, server: RequestServer, packed_server: PackedServer | None = None) -> None:
         """Call this before the first session. The server is built later than this, because it sends requests too."""
         self._server = server
-        self._read_now = read_now
+        self._packed_server = packed_server
 
     def is_connected(self, peer_id: str) -> bool:
         return self.queues.get_open(peer_id) is not None
@@ -215,11 +242,30 @@ class Exchange:
         """As `request`, for a linearizable read of one key. It is packed with others if the peer accepts that."""
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         read = self._last_id, int((timeout_s + overtime_s) * 1000) or 1, group, key
-        if queue.accepts_packed_reads:
-            pending.is_packed = True
+        if queue.accepts_packed:
+            pending.packed_as = PackedReads
             queue.reads.append(read)
         else:
-            queue.requests.append(unpacked(read))
+            queue.requests.append(unpacked_read(read))
+        return pending.reply
+
+    def propose(
+        self,
+        peer_id: str,
+        group: int,
+        encoded: bytes,
+        timeout_s: float,
+        overtime_s: float,
+        is_working: Callable[[], bool],
+    ) -> asyncio.Future[Reply | PackedOutcome]:
+        """As `read`, for one command. It may arrive before or after other requests that were made earlier."""
+        queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
+        command = self._last_id, int((timeout_s + overtime_s) * 1000) or 1, group, encoded
+        if queue.accepts_packed:
+            pending.packed_as = PackedCommands
+            queue.commands.append(command)
+        else:
+            queue.requests.append(unpacked_command(command))
         return pending.reply
 
     def _add_pending(
@@ -302,6 +348,7 @@ class Exchange:
     def _fail_all(self, queue: RequestQueue, reason: str) -> None:
         queue.requests.clear()
         queue.reads.clear()
+        queue.commands.clear()
         for request_id, pending in list(queue.pending.items()):
             self._fail(queue, request_id, RequestLost(reason) if pending.is_sent else RequestNotSent(reason))
 
@@ -311,17 +358,13 @@ class Exchange:
             return
         queue.numbers.received = frame.number
         queue.bytes_at_last_frame = session.bytes_received()
-        queue.accepts_packed_reads = frame.accepts_packed_reads
-        for reply in frame.replies[:]:  # a slice is faster than the iterator of protobuf
-            if not reply.id:
-                accept_rows(queue, reply.packed_rows)
-            elif (pending := queue.pending.get(reply.id)) is not None and pending.is_sent:
-                del queue.pending[reply.id]
-                if not pending.reply.done():
-                    pending.reply.set_result(reply)
+        queue.accepts_packed = frame.accepts_packed
+        accept_replies(queue, frame)
         requests = frame.requests[:]
         if frame.HasField("reads"):
-            requests += self._serve_packed(queue, frame.reads)
+            requests += self._serve_reads(queue, frame.reads)
+        if frame.HasField("commands"):
+            requests += self._serve_commands(queue, frame.commands)
         if requests:
             now = asyncio.get_running_loop().time()
             queue.unserved.extend([(request, now + (request.timeout_ms / 1000 or inf)) for request in requests])
@@ -331,9 +374,9 @@ class Exchange:
         if queue.replies:
             self._send_now(queue)
 
-    def _serve_packed(self, queue: RequestQueue, reads: PackedReads) -> list[Request]:
+    def _serve_reads(self, queue: RequestQueue, reads: PackedReads) -> list[Request]:
         """Answer the reads that need not wait, in one small reply. Returns the others as requests of their own."""
-        read_now = self._read_now if queue.reply_bytes < self._config.serve_below_bytes else None
+        server = self._packed_server if queue.reply_bytes < self._config.serve_below_bytes else None
         room = SMALL_REPLY_BYTES_MAX // 2
         ids: list[int] = []
         found: list[PackedRow] = []
@@ -341,13 +384,13 @@ class Exchange:
         for read in zip(reads.ids[:], reads.timeouts_ms[:], reads.groups[:], reads.keys[:], strict=False):
             request_id, _, group, key = read
             try:
-                answer = read_now(group, key) if read_now is not None and room >= 0 else None
+                answer = server.read_now(group, key) if server is not None and room >= 0 else None
             except Exception as error:
                 self._supervisor.report_request_error(f"request of {queue.session.peer_id}", error)
                 self._respond(queue, request_id, request_failed())
                 continue
             if answer is None:
-                others.append(unpacked(read))
+                others.append(unpacked_read(read))
             elif (room := room - len(answer[0])) < 0:  # a large reply may be dropped, which its request must be told
                 self._respond(queue, request_id, reply_with(answer))
             else:
@@ -358,6 +401,31 @@ class Exchange:
             packed = PackedRows(ids=ids, rows=rows, terms=terms, log_times_ms=times_ms, versions_may_return=may_return)
             self._respond(queue, 0, Reply(packed_rows=packed))
         return others
+
+    def _serve_commands(self, queue: RequestQueue, sent: PackedCommands) -> list[Request]:
+        """Propose the commands that need not wait. Returns the others as requests of their own."""
+        server = self._packed_server if queue.reply_bytes < self._config.serve_below_bytes else None
+        others: list[Request] = []
+        for command in zip(sent.ids[:], sent.timeouts_ms[:], sent.groups[:], sent.commands[:], strict=False):
+            request_id, timeout_ms, group, encoded = command
+            answer = partial(self._answer_command, queue, request_id)
+            try:
+                if server is None or not server.propose_now(group, encoded, timeout_ms / 1000, answer):
+                    others.append(unpacked_command(command))
+            except Exception as error:
+                self._supervisor.report_request_error(f"request of {queue.session.peer_id}", error)
+                answer(request_failed())
+        return others
+
+    def _answer_command(self, queue: RequestQueue, request_id: int, answer: PackedOutcome | Reply) -> None:
+        if not isinstance(answer, tuple):
+            self._respond(queue, request_id, answer)
+        elif len(queue.outcomes) >= self._config.unsent_replies_max:
+            self.queues.disconnect_slow_peer(queue)
+        else:
+            queue.outcomes.append((request_id, *answer))
+            if queue not in self._due:
+                self._send_soon(queue)
 
     def _serve(self, queue: RequestQueue, now: float) -> None:
         """Serve requests in their order while there is room, because a frame of small reads can ask for 256 MiB."""
@@ -402,6 +470,7 @@ class Exchange:
             self._time_out(queue, request_id, now)
         queue.requests = [request for request in queue.requests if request.id in queue.pending]
         queue.reads = [read for read in queue.reads if read[0] in queue.pending]
+        queue.commands = [command for command in queue.commands if command[0] in queue.pending]
         if queue.pending:
             earliest = min(pending.check_at for pending in queue.pending.values())
             self._check_at(queue, max(earliest, now + CHECK_INTERVAL_S_MIN))
@@ -428,9 +497,15 @@ class Exchange:
             pending.reply.set_exception(error)
 
 
-def unpacked(read: PackedRead) -> Request:
+def unpacked_read(read: PackedCall) -> Request:
     request_id, timeout_ms, group, key = read
     return Request(id=request_id, timeout_ms=timeout_ms, read=ReadRequest(group=group, keys=[key]))
+
+
+def unpacked_command(command: PackedCall) -> Request:
+    request_id, timeout_ms, group, encoded = command
+    propose = ProposeRequest(groups=[group], commands=[encoded])
+    return Request(id=request_id, timeout_ms=timeout_ms, propose=propose, stages_from_us=0)
 
 
 def reply_with(answer: PackedRow) -> Reply:
@@ -438,12 +513,36 @@ def reply_with(answer: PackedRow) -> Reply:
     return Reply(read=ReadReply(rows=[row], term=term, log_time_ms=log_time_ms, versions_may_return=may_return))
 
 
-def accept_rows(queue: RequestQueue, sent: PackedRows) -> None:
-    """Complete the packed reads that a peer has answered."""
-    answers = zip(sent.rows[:], sent.terms[:], sent.log_times_ms[:], sent.versions_may_return[:], strict=False)
-    for request_id, answer in zip(sent.ids[:], answers, strict=False):
+def accept_replies(queue: RequestQueue, frame: Frame) -> None:
+    """Complete the requests that a frame answers."""
+    for reply in frame.replies[:]:  # a slice is faster than the iterator of protobuf
+        if not reply.id:
+            accept_packed(queue, PackedReads, row_lists(reply.packed_rows))
+        elif (pending := queue.pending.get(reply.id)) is not None and pending.is_sent:
+            del queue.pending[reply.id]
+            if not pending.reply.done():
+                pending.reply.set_result(reply)
+    if frame.HasField("outcomes"):
+        accept_packed(queue, PackedCommands, outcome_lists(frame.outcomes))
+
+
+def row_lists(rows: PackedRows) -> list[Any]:
+    """The ids, and a list for each part of a PackedRow."""
+    return [rows.ids, rows.rows, rows.terms, rows.log_times_ms, rows.versions_may_return]
+
+
+def outcome_lists(sent: PackedOutcomes) -> list[Any]:
+    """The ids, and a list for each part of a PackedOutcome."""
+    stages = sent.append_s, sent.sync_s, sent.apply_s
+    return [sent.ids, sent.outcomes, sent.terms, sent.log_times_ms, sent.changed_bytes, *stages]
+
+
+def accept_packed(queue: RequestQueue, packed_as: type[PackedReads | PackedCommands], lists: list[Any]) -> None:
+    """Complete the packed calls of one kind that a peer has answered."""
+    ids, *parts = [each[:] for each in lists]
+    for request_id, answer in zip(ids, zip(*parts, strict=False), strict=False):
         pending = queue.pending.get(request_id)
-        if pending is not None and pending.is_packed and pending.is_sent:
+        if pending is not None and pending.packed_as is packed_as and pending.is_sent:
             del queue.pending[request_id]
             if not pending.reply.done():
                 pending.reply.set_result(answer)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from ..context import NodeContext
-from .exchange import Exchange, ExchangeConfig, ReadNow, RequestServer
+from .exchange import Exchange, ExchangeConfig, PackedServer, RequestServer
 from .links import LinkChanged, Links
 from .raft_exchange import HeartbeatRider, RaftExchange, RaftExchangeConfig, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
@@ -30,10 +30,10 @@ class PeerSessions:
         groups: RaftReceiver,
         snapshots: SnapshotServer,
         riders: Sequence[HeartbeatRider] = (),
-        read_now: ReadNow | None = None,
+        packed_server: PackedServer | None = None,
     ) -> None:
         """Pass the requests of peers to `server`, their Raft messages to `groups`, and fetches to `snapshots`."""
-        self.requests.start(server, read_now)
+        self.requests.start(server, packed_server)
         self.raft.start(groups, riders)
         self.transport.start(PeerHandlers(self.requests, self.raft, snapshots))
 

@@ -8,8 +8,8 @@ from simulation.workloads.swarm import Draw
 
 from ringhold.api._internal.wire import joining
 from ringhold.api._internal.wire.joined_pages import Member
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PackedReads, Request
-from ringhold.node.peers.exchange import Exchange, RequestQueue
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame
+from ringhold.node.peers.exchange import RequestQueue
 
 pytestmark = pytest.mark.long
 
@@ -20,13 +20,13 @@ def healthy(seed: int) -> Draw:
     return Draw.only(seed, "plain_service", faults_s=0)
 
 
-def test_its_lookups_are_coalesced_and_its_reads_are_packed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the workload would not test them."""
-    serve_packed, sizes, joined = Exchange._serve_packed, list[int](), list[int]()
+    take_frame, frames, joined = RequestQueue.take_frame, list[Frame](), list[int]()
 
-    def counting(self: Exchange, queue: RequestQueue, reads: PackedReads) -> list[Request]:
-        sizes.append(len(reads.keys))
-        return serve_packed(self, queue, reads)
+    def recording(queue: RequestQueue) -> Frame:
+        frames.append(take_frame(queue))
+        return frames[-1]
 
     async def script(run: MixedRun) -> None:
         await run.start()
@@ -34,10 +34,11 @@ def test_its_lookups_are_coalesced_and_its_reads_are_packed(monkeypatch: pytest.
         await run.finish()
         joined.extend(each.node.gateway.joins.joined for each in run.simulator.machines)
 
-    monkeypatch.setattr(Exchange, "_serve_packed", counting)
+    monkeypatch.setattr(RequestQueue, "take_frame", recording)
     assert run_mixed(healthy(0), script).violations == []
     assert sum(joined) > 10
-    assert max(sizes) > 1
+    assert max(len(frame.reads.ids) for frame in frames) > 1
+    assert max(len(frame.commands.ids) for frame in frames) > 1
 
 
 def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:

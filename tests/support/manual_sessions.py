@@ -22,7 +22,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotChunk,
     SnapshotRequest,
 )
-from ringhold.node.peers.exchange import Exchange, ExchangeConfig, PackedRow, Respond
+from ringhold.node.peers.exchange import Exchange, ExchangeConfig, PackedOutcome, PackedRow, Respond
 from ringhold.node.peers.links import Links
 from ringhold.node.peers.raft_exchange import RaftExchange, RaftExchangeConfig
 from ringhold.node.peers.sessions import PeerSessions
@@ -213,6 +213,9 @@ class Peers:
 
     def read(self, key: bytes, timeout_s: float = 1.0) -> asyncio.Future[Reply | PackedRow]:
         return self.exchange.read("b", 1, key, timeout_s, 0.0, lambda: False)
+
+    def propose(self, command: bytes, timeout_s: float = 1.0) -> asyncio.Future[Reply | PackedOutcome]:
+        return self.exchange.propose("b", 1, command, timeout_s, 0.0, lambda: False)
 
     def post(self, *terms: int, peer_id: str = "b", size: int = 0) -> None:
         for term in terms:

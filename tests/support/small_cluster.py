@@ -24,7 +24,7 @@ from ringhold.node.gateway.peer_service import PeerService, at_once, in_task
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.gateway.routing.retries import RetryConfig
 from ringhold.node.gateway.routing.router import Router
-from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, unpacked_command
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.replication import NodeProcess, Replication
@@ -87,6 +87,10 @@ class FaultyExchange:
     def read(self, peer_id: str, group: int, key: bytes, timeout_s: float, *_: object) -> asyncio.Future[Reply]:
         """Reads are not packed, so that each can have its own fault."""
         return self.request(peer_id, Request(read=ReadRequest(group=group, keys=[key])), timeout_s)
+
+    def propose(self, peer_id: str, group: int, encoded: bytes, timeout_s: float, *_: object) -> asyncio.Future[Reply]:
+        """Commands are not packed either."""
+        return self.request(peer_id, unpacked_command((0, 0, group, encoded)), timeout_s)
 
     @staticmethod
     def _deliver(answer: asyncio.Future[Reply], reply: Reply) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from functools import partial
 from math import inf
 from typing import Any, TypeAlias
 
@@ -22,7 +23,7 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import (
     Request,
 )
 from ....ring.topology import SYSTEM_GROUP
-from ...peers.exchange import PackedRow, RequestLost, Respond
+from ...peers.exchange import PackedAnswer, PackedRow, RequestLost, Respond
 from ...reading.assumed_indexes import CatalogDiffers
 from ...reading.projection import PATHS_MAX
 from ...reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
@@ -64,7 +65,7 @@ from ...statemachine.query_spec import (
 )
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
-from ..routing.commit_timer import time_out
+from ..routing.commit_timer import CommitTimer, time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from ..routing.journeys import MICROS_PER_S, micros, slowest_stages
 from ..routing.router import call_when_done, read_waiting, warm_records
@@ -81,6 +82,9 @@ NOT_APPLIED = Applied(b"", 0, 0)
 
 UNCOUNTED_BYTES_MAX = 512
 """Commands are checked until an iteration of the event loop has had its slice. Those up to this size never wait."""
+
+PACKED_OUTCOME_BYTES_MAX = 1024
+"""A larger outcome gets a reply of its own, which counts toward the limits on unsent replies."""
 
 Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
 """The group of a command, its encoding, and what `parse_proposed` has returned or raised."""
@@ -109,6 +113,7 @@ class LeaderService:
         self._limits = limits
         self._checking = IterationSlice(now=clock.now, work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
         """One frame can bring many requests."""
+        self._commit_timer = CommitTimer(groups.is_leader)
 
     def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
@@ -157,6 +162,31 @@ class LeaderService:
             checked.append(self._check(group, encoded))
         self._propose_checked(sent, checked, respond, timeout_s)
         return None
+
+    def propose_now(self, group: int, encoded: bytes, timeout_s: float, answer: PackedAnswer) -> bool:
+        """Propose a packed command. Returns False if it must wait or is invalid, which `propose` then deals with."""
+        if self._checking.is_over and may_wait(encoded):
+            return False
+        _, _, command = self._check(group, encoded)
+        if isinstance(command, RingholdError):
+            return False
+        try:
+            outcome = self._proposals.propose_request(group, command, encoded, None, timeout_s)
+        except PEER_ERRORS as error:
+            answer(Reply(failure=to_failure(error)))
+        else:
+            self._commit_timer.add(outcome, group, timeout_s, overtime_s=0.0)
+            outcome.add_done_callback(partial(self._answer_packed, answer))
+        return True
+
+    def _answer_packed(self, answer: PackedAnswer, outcome: asyncio.Future[Applied]) -> None:
+        self._commit_timer.waits.pop(outcome, None)
+        if outcome.exception() is None and len((applied := outcome.result()).outcome) <= PACKED_OUTCOME_BYTES_MAX:
+            answer((applied.outcome, applied.term, applied.log_time_ms, applied.changed_bytes, *applied.stages))
+            return
+        reply = propose_reply([outcome])
+        reply.stages_us.extend(map(micros, slowest_stages([outcome])))
+        answer(reply)
 
     def _check(self, group: int, encoded: bytes) -> Checked:
         command: ParsedCommand | RingholdError

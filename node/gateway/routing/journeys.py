@@ -10,6 +10,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ...peers.exchange import PackedOutcome
 from ...replication.commit_stages import CommitStages
 from ...replication.pending import Applied
 
@@ -76,6 +77,8 @@ def slowest_stages(outcomes: Iterable[asyncio.Future[Applied]]) -> CommitStages:
     return CommitStages() if slowest is None else slowest.stages
 
 
-def stages_in(reply: Reply) -> CommitStages:
+def stages_in(reply: Reply | PackedOutcome) -> CommitStages:
     """All are 0 if the leader has not reported them."""
+    if isinstance(reply, tuple):
+        return CommitStages(*[each if 0 < each < inf else 0.0 for each in reply[-3:]])
     return CommitStages(*(each / MICROS_PER_S for each in reply.stages_us[: len(CommitStages._fields)]))

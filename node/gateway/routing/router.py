@@ -19,7 +19,7 @@ import msgspec
 from ....api._internal.proximity import Proximity
 from ....api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ....api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ...peers.exchange import WORKING_CHECK_S, Exchange, PackedRow, RequestLost, RequestNotSent
+from ...peers.exchange import WORKING_CHECK_S, Exchange, PackedOutcome, PackedRow, RequestLost, RequestNotSent
 from ...replication.commit_stages import CommitStages
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.liveness import Liveness
@@ -49,6 +49,8 @@ from .retries import Attempts, RetryPolicy, isolated_error
 COMMANDS_PER_REQUEST_MAX = 64
 """Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""
 
+PACKED_COMMAND_BYTES_MAX = 4 * 1024
+"""A larger command gains nothing by being packed with others."""
 
 Answer = TypeVar("Answer")
 
@@ -62,7 +64,7 @@ class LocalAttempt(msgspec.Struct, frozen=True):
 class RemoteAttempt(msgspec.Struct, frozen=True):
     """An attempt on another node. `position` is the position of the outcome in the reply."""
 
-    future: asyncio.Future[Reply]
+    future: asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]
     position: int
 
 
@@ -193,16 +195,20 @@ class Router:
     def _send_read(
         self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
     ) -> Awaitable[Reply | PackedRow]:
-        """A read of one key is packed with others, unless it is traced or may need a relay."""
+        """A read of one key is packed with others."""
         overtime_s = self.retry_policy.overtime_s(timeout_s, deadline)
-        is_plain = len(keys) == 1 and not bytes_max and deadline not in self.journeys.traceparents
-        if is_plain and self._is_connected(leader) and not self._liveness.is_isolated:
+        if len(keys) == 1 and not bytes_max and self._may_pack(leader, deadline):
             is_working = partial(self.is_working, leader, (group,))
             return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
         request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
         if self.journeys.traceparents:
             self.journeys.prepare(request, deadline)
         return self._send(leader, request, timeout_s, overtime_s, (group,))
+
+    def _may_pack(self, leader: str, deadline: float) -> bool:
+        """A call needs a request of its own if it is traced, or may need a relay."""
+        is_traced = deadline in self.journeys.traceparents
+        return not is_traced and self._is_connected(leader) and not self._liveness.is_isolated
 
     async def call_leader(
         self,
@@ -527,19 +533,31 @@ class Router:
                     self._commit_timer.add(outcome, proposal.group, timeout_s, overtime_s)
                     proposal.attempt = LocalAttempt(outcome)
             return
-        request = self.journeys.prepare(Request(), proposals[0].deadline)
-        groups, commands = request.propose.groups, request.propose.commands
-        for proposal in proposals:
-            groups.append(proposal.group)
-            commands.append(proposal.command.encode())
         try:
-            reply = self._send(leader, request, timeout_s, overtime_s, groups[:])
+            reply = self._send_commands(leader, proposals, timeout_s, overtime_s)
         except RequestNotSent as error:
             for proposal in proposals:
                 proposal.attempt = error
             return
         for position, proposal in enumerate(proposals):
             proposal.attempt = RemoteAttempt(reply, position)
+
+    def _send_commands(
+        self, leader: str, proposals: Sequence[Proposal], timeout_s: float, overtime_s: float
+    ) -> asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]:
+        """A single small command is packed with others. The steps of transactions are not, to keep their order."""
+        first = proposals[0]
+        command = first.command
+        is_plain = len(proposals) == 1 and command.step is None and len(command.operations) <= PACKED_COMMAND_BYTES_MAX
+        if is_plain and self._may_pack(leader, first.deadline):
+            is_working = partial(self.is_working, leader, (first.group,))
+            return self._exchange.propose(leader, first.group, command.encode(), timeout_s, overtime_s, is_working)
+        request = self.journeys.prepare(Request(), first.deadline)
+        groups, commands = request.propose.groups, request.propose.commands
+        for proposal in proposals:
+            groups.append(proposal.group)
+            commands.append(proposal.command.encode())
+        return self._send(leader, request, timeout_s, overtime_s, groups[:])
 
     async def _outcome(self, proposal: Proposal) -> Applied:
         """Wait for the outcome of the current attempt. Raises one of the PEER_ERRORS."""
@@ -692,8 +710,12 @@ def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes |
     return [row or None for row in rows]
 
 
-def applied_in(reply: Reply, position: int, group: int) -> Applied:
+def applied_in(reply: Reply | PackedOutcome, position: int, group: int) -> Applied:
     """Return the outcome of a command from the reply of another node. Raises the error of a failed command."""
+    if isinstance(reply, tuple):
+        if not reply[0]:
+            raise RequestLost("the reply has no outcome for the command")
+        return Applied(reply[0], reply[1], reply[2], changed_bytes=reply[3])
     if reply.WhichOneof("body") == "failure":
         raise from_failure(reply.failure, group)
     answer = reply.propose

@@ -22,13 +22,13 @@ class SlowNode:
         self._server.handle = self._handle
         self._exchange = machine.node.gateway.router._exchange
         self._peer_service = self._exchange._server
-        self._read_now = self._exchange._read_now
+        self._packed_server = self._exchange._packed_server
         self._exchange.start(self)
 
     async def recover(self) -> None:
         """Serves new requests at once, and waits until the delayed ones have started."""
         self._server.handle = self._handle_now
-        self._exchange.start(self._peer_service, self._read_now)
+        self._exchange.start(self._peer_service, self._packed_server)
         await asyncio.sleep(self._delay_s)
 
     def _delay_of(self, kind: str) -> float:

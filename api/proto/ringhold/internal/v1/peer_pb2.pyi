@@ -49,18 +49,22 @@ CONFIRMATION_LOCKED: Confirmation
 CONFIRMATION_LOST: Confirmation
 
 class Frame(_message.Message):
-    __slots__ = ("requests", "replies", "number", "accepts_packed_reads", "reads")
+    __slots__ = ("requests", "replies", "number", "accepts_packed", "reads", "commands", "outcomes")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     REPLIES_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
-    ACCEPTS_PACKED_READS_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_PACKED_FIELD_NUMBER: _ClassVar[int]
     READS_FIELD_NUMBER: _ClassVar[int]
+    COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedCompositeFieldContainer[Request]
     replies: _containers.RepeatedCompositeFieldContainer[Reply]
     number: int
-    accepts_packed_reads: bool
+    accepts_packed: bool
     reads: PackedReads
-    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ..., number: _Optional[int] = ..., accepts_packed_reads: bool = ..., reads: _Optional[_Union[PackedReads, _Mapping]] = ...) -> None: ...
+    commands: PackedCommands
+    outcomes: PackedOutcomes
+    def __init__(self, requests: _Optional[_Iterable[_Union[Request, _Mapping]]] = ..., replies: _Optional[_Iterable[_Union[Reply, _Mapping]]] = ..., number: _Optional[int] = ..., accepts_packed: bool = ..., reads: _Optional[_Union[PackedReads, _Mapping]] = ..., commands: _Optional[_Union[PackedCommands, _Mapping]] = ..., outcomes: _Optional[_Union[PackedOutcomes, _Mapping]] = ...) -> None: ...
 
 class PackedReads(_message.Message):
     __slots__ = ("ids", "timeouts_ms", "groups", "keys")
@@ -87,6 +91,38 @@ class PackedRows(_message.Message):
     log_times_ms: _containers.RepeatedScalarFieldContainer[int]
     versions_may_return: _containers.RepeatedScalarFieldContainer[bool]
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., rows: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., versions_may_return: _Optional[_Iterable[bool]] = ...) -> None: ...
+
+class PackedCommands(_message.Message):
+    __slots__ = ("ids", "timeouts_ms", "groups", "commands")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUTS_MS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    timeouts_ms: _containers.RepeatedScalarFieldContainer[int]
+    groups: _containers.RepeatedScalarFieldContainer[int]
+    commands: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., timeouts_ms: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[int]] = ..., commands: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class PackedOutcomes(_message.Message):
+    __slots__ = ("ids", "outcomes", "terms", "log_times_ms", "changed_bytes", "append_s", "sync_s", "apply_s")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    TERMS_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    APPEND_S_FIELD_NUMBER: _ClassVar[int]
+    SYNC_S_FIELD_NUMBER: _ClassVar[int]
+    APPLY_S_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    outcomes: _containers.RepeatedScalarFieldContainer[bytes]
+    terms: _containers.RepeatedScalarFieldContainer[int]
+    log_times_ms: _containers.RepeatedScalarFieldContainer[int]
+    changed_bytes: _containers.RepeatedScalarFieldContainer[int]
+    append_s: _containers.RepeatedScalarFieldContainer[float]
+    sync_s: _containers.RepeatedScalarFieldContainer[float]
+    apply_s: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., changed_bytes: _Optional[_Iterable[int]] = ..., append_s: _Optional[_Iterable[float]] = ..., sync_s: _Optional[_Iterable[float]] = ..., apply_s: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class RaftFrame(_message.Message):
     __slots__ = ("messages", "last_received_heartbeat", "number")

@@ -1,4 +1,4 @@
-"""Reads of single keys share lists in a frame, and each keeps its own timeout and outcome."""
+"""Single reads and commands share lists in a frame, and each keeps its own timeout and outcome."""
 
 import asyncio
 
@@ -7,22 +7,43 @@ from support.manual_sessions import Peers, RequestSession, running_peers
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, PackedReads, PackedRows, Reply
-from ringhold.node.peers.exchange import SMALL_REPLY_BYTES_MAX, ExchangeConfig, PackedRow, RequestLost, RequestNotSent
+from ringhold.node.peers.exchange import SMALL_REPLY_BYTES_MAX, ExchangeConfig, RequestLost, RequestNotSent
 
 LARGE_ROW = bytes(SMALL_REPLY_BYTES_MAX)
 
 
-def read_now(_group: int, key: bytes) -> PackedRow | None:
-    if key == b"bug":
-        raise ZeroDivisionError
-    return None if key == b"locked" else (LARGE_ROW if key == b"large" else key.upper(), 2, 3, False)
+class Leader:
+    """Answers reads at once, and leaves the commands in `proposed` for the test to answer."""
+
+    def __init__(self):
+        self.proposed = {}
+
+    def read_now(self, _group, key):
+        if key == b"bug":
+            raise ZeroDivisionError
+        return None if key == b"locked" else (LARGE_ROW if key == b"large" else key.upper(), 2, 3, False)
+
+    def propose_now(self, _group, encoded, timeout_s, answer):
+        if encoded == b"bug":
+            raise ZeroDivisionError
+        if encoded == b"declined":
+            return False
+        self.proposed[encoded] = timeout_s, answer
+        return True
+
+    def commit(self, encoded):
+        self.proposed[encoded][1](outcome_of(encoded))
 
 
-def connect(peers: Peers) -> RequestSession:
-    """A session with a peer that accepts packed reads. This node answers them with `read_now`."""
-    peers.exchange.start(peers.server, read_now)
+def outcome_of(encoded):
+    return encoded.upper(), 2, 3, 4, 0.5, 0.25, 0.125
+
+
+def connect(peers: Peers, leader: Leader | None = None) -> RequestSession:
+    """A session with a peer that accepts packed calls. This node answers them with a `Leader`."""
+    peers.exchange.start(peers.server, leader or Leader())
     session = peers.connect()
-    peers.exchange.frame_received(session, Frame(accepts_packed_reads=True))
+    peers.exchange.frame_received(session, Frame(accepts_packed=True))
     return session
 
 
@@ -95,17 +116,19 @@ async def test_each_read_has_its_own_timeout() -> None:
 
 
 @virtual_time
-async def test_a_peer_of_an_earlier_release_gets_a_request_for_each_read() -> None:
+async def test_a_peer_of_an_earlier_release_gets_a_request_for_each_call() -> None:
     """What a peer accepts holds only for one session, because it can be downgraded."""
     async with running_peers() as peers:
         connect(peers)
         session = peers.connect()
         peers.answer(session)
-        read = peers.read(b"a")
+        read, write = peers.read(b"a"), peers.propose(b"w")
         await run_ready_tasks()
-        assert [request.read.keys for request in session.requests] == [[b"a"]]
+        assert [(each.read.keys, each.propose.commands) for each in session.requests] == [([b"a"], []), ([], [b"w"])]
         assert not session.sent[0].HasField("reads")
+        assert not session.sent[0].HasField("commands")
         read.cancel()
+        write.cancel()
 
 
 @virtual_time
@@ -165,3 +188,75 @@ async def test_a_backlog_of_requests_does_not_starve_reads(config: ExchangeConfi
         assert [(len(frame.reads.keys), len(frame.requests)) for frame in session.sent] == [(1, 1)] * 3
         for each in (*reads, *writes):
             each.cancel()
+
+
+@virtual_time
+async def test_commands_share_a_frame_and_a_slow_one_delays_no_other() -> None:
+    """Each has its own timeout, and its outcome leaves with the next frame."""
+    async with running_peers() as peers:
+        session = connect(peers, leader := Leader())
+        slow, first, cancelled, second = peers.propose(b"slow", 7), *map(peers.propose, (b"a", b"gone", b"b"))
+        await run_ready_tasks()
+        assert [frame.commands.commands for frame in session.sent] == [[b"slow", b"a", b"gone", b"b"]]
+        cancelled.cancel()
+        await loop_back(peers, session)
+        for encoded in (b"b", b"gone", b"a"):
+            leader.commit(encoded)
+        await run_ready_tasks()
+        assert [frame.outcomes.outcomes for frame in session.sent] == [[b"B", b"GONE", b"A"]]
+        await loop_back(peers, session)
+        assert (first.result(), second.result(), slow.done()) == (outcome_of(b"a"), outcome_of(b"b"), False)
+        assert leader.proposed[b"slow"][0] == 7
+        with pytest.raises(RequestLost):
+            await slow
+
+
+@virtual_time
+async def test_a_command_that_is_declined_or_fails_gets_its_own_reply() -> None:
+    """The others are proposed."""
+    async with running_peers() as peers:
+        session = connect(peers, leader := Leader())
+        declined, failing, refused = map(peers.propose, (b"declined", b"bug", b"refused"))
+        await loop_back(peers, session)
+        ((request, respond),) = peers.server.asked
+        assert (request.propose.groups, request.propose.commands, request.timeout_ms) == ([1], [b"declined"], 1_000)
+        respond(Reply(failure=Failure(reason="INVALID")))
+        leader.proposed[b"refused"][1](Reply(failure=Failure(reason="NOT_LEADER")))
+        await loop_back(peers, session)
+        reasons = [each.result().failure.reason for each in (declined, failing, refused)]
+        assert reasons == ["INVALID", "UNKNOWN", "NOT_LEADER"]
+        assert peers.request_errors == ["request of b"]
+
+
+@pytest.mark.parametrize("ends_session", [False, True])
+@virtual_time
+async def test_a_command_that_is_reported_as_unsent_is_never_sent(ends_session: bool) -> None:
+    """The client is told that nothing was applied (P3)."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        session.accepts_frames.clear()
+        blocked = peers.propose(b"blocked", 3)
+        await run_ready_tasks()
+        unsent = peers.propose(b"unsent", 1)
+        if ends_session:
+            peers.exchange.give_up_requests("b")
+        with pytest.raises(RequestNotSent):
+            await unsent
+        session.accepts_frames.set()
+        with pytest.raises((RequestLost, RequestNotSent)):
+            await blocked
+        assert b"unsent" not in [each for frame in session.sent for each in frame.commands.commands]
+
+
+@virtual_time
+async def test_a_packed_answer_of_the_other_kind_is_ignored() -> None:
+    """A faulty peer can't pass a row off as the outcome of a command."""
+    async with running_peers() as peers:
+        session = connect(peers)
+        write = peers.propose(b"w")
+        await run_ready_tasks()
+        ids = session.sent[0].commands.ids
+        rows = PackedRows(ids=ids, rows=[b"r"], terms=[1], log_times_ms=[1], versions_may_return=[False])
+        peers.answer(session, Reply(packed_rows=rows))
+        with pytest.raises(RequestLost):
+            await write
