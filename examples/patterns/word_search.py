@@ -1,37 +1,59 @@
-"""Keyword search through an index on a list of words. See docs/guide/patterns.md."""
+"""Full-text search, ranked with BM25, on an index of terms. See docs/guide/patterns.md."""
 
-import re
-from typing import ClassVar
+import math
+import unicodedata
+from collections import Counter, defaultdict
+from typing import Any, ClassVar
 
 from pydantic import BaseModel, computed_field
 
-from ringhold import Client, Index
+from ringhold import Client, Index, Record
+
+K1, B = 1.2, 0.75
 
 
-def words_of(text: str) -> list[str]:
-    return sorted({word[:40] for word in re.findall(r"\w+", text.casefold())})
+def words(text: str) -> list[str]:
+    folded = unicodedata.normalize("NFKC", text).casefold()
+    return "".join(char if unicodedata.category(char)[0] in "LMN" else " " for char in folded).split()
 
 
-class Dish(BaseModel):
-    __indexes__: ClassVar = (Index("dishes_by_word", "words"),)
+class Article(BaseModel):
+    __indexes__: ClassVar = (Index("article_terms", "terms"), Index("article_lengths", "length"))
 
-    title: str
-    stars: int
+    text: str
 
-    @computed_field  # type: ignore[prop-decorator]
-    @property
-    def words(self) -> list[str]:
-        return words_of(self.title)
+    @computed_field
+    def length(self) -> int:
+        return len(words(self.text))
+
+    @computed_field
+    def terms(self) -> list[str]:
+        found = words(self.text)
+        return [f"{term} {count} {len(found)}" for term, count in Counter(found).items()]
+
+
+def search(client: Client, query: str, limit: int = 10) -> list[tuple[Record[Article], float]]:
+    articles = client.collection(Article, prefix="article/")
+    lengths: dict[Any, int] = dict(client.count_by_value("article_lengths"))
+    total = sum(lengths.values())
+    total_length = sum(length * count for length, count in lengths.items())
+    if not total_length:
+        return []
+    scores: dict[bytes, float] = defaultdict(float)
+    for term in sorted(set(words(query))):
+        matches = client.find("article_terms", prefix=f"{term} ", with_records=False)
+        entries = {articles.key_of(match.key): match.index_value for match in matches}
+        idf = math.log(1 + (max(total - len(entries), 0) + 0.5) / (len(entries) + 0.5))
+        for key, entry in entries.items():
+            count, length = map(int, entry.split()[1:])
+            scores[key] += idf * count * (K1 + 1) / (count + K1 * (1 - B + B * length * total / total_length))
+    best = sorted(scores, key=lambda key: (-scores[key], key))[:limit]
+    return [(record, scores[record.key]) for record in articles.get_many(best) if record]
 
 
 with Client() as client:
-    dishes = client.collection(Dish, prefix="dish/", key_type=int)
-    dishes.ensure_indexes()
-    dishes.set(1, Dish(title="Green tea cake", stars=3))
-    dishes.set(2, Dish(title="Cake with black tea", stars=5))
-    dishes.set(3, Dish(title="Green salad", stars=4))
-
-    found = dishes.query({"words": {"$all": words_of("TEA, cake")}}, order_by="-stars")
-    print([each.key for each in found])  # [2, 1]
-    print([each.key for each in dishes.query({"words": {"$prefix": "sal"}})])  # [3]
-    print([each.key for each in dishes.query({"words": "green", "title": {"$regex": "cake$"}})])  # [1]
+    articles = client.collection(Article, prefix="article/")
+    articles.ensure_indexes()
+    articles.set("1", Article(text="Green tea"))
+    articles.set("2", Article(text="Tea cake"))
+    print([record.key for record, _ in search(client, "cake, TEA")])  # [b'2', b'1']

@@ -33,4 +33,4 @@ def test_the_guides_quote_the_programs() -> None:
     blocks = re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE)
     source = "".join(path.read_text() for path in PROGRAMS)
     assert blocks
-    assert [block for block in blocks if indent(block, "    ") not in source] == []
+    assert [block for block in blocks if block not in source and indent(block, "    ") not in source] == []
