@@ -185,7 +185,7 @@ def light(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     environment.install(LIGHT_WHEEL, *(f"{name}=={version}" for name, version in lowest if request.param == "lowest"))
     print(installed := environment.versions())
     assert {name.replace("_", "-") for name in installed} <= LIGHT_PACKAGES
-    environment.install("gevent", "pydantic", "pytest")
+    environment.install("cachetools", "gevent", "pydantic", "pytest")
     return environment
 
 
