@@ -1,5 +1,6 @@
 """The command-line reference, from the Typer declarations that also produce `--help`."""
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
@@ -74,11 +75,16 @@ def all_commands() -> Iterator[Command]:
             yield described_command(f"{name} {subcommand}", parser.rich_help_panel, subparser)
 
 
+def without_placeholder(usage: str) -> str:
+    """The flags of an option alone, because the table of shared options shows its value."""
+    return re.sub(r" [A-Z][^`]*", "", usage)
+
+
 def command_section(command: Command, shared: Sequence[Row]) -> str:
     text = paragraphs(f"### {command.name}", f"`{command.usage}`", command.description)
     if own := [row for row in command.arguments + command.options if row not in shared]:
         text += table(("argument", "description"), own)
-    if names := [row.name for row in command.options if row in shared]:
+    if names := [without_placeholder(row.name) for row in command.options if row in shared]:
         text += paragraphs(f"[Shared options](#shared-options): {', '.join(names)}.")
     if command.takes_settings:
         text += paragraphs("This command also accepts the flags of all [settings](configuration.md#settings).")

@@ -16,6 +16,8 @@ from .shared_rows import Row, shared_rows
 
 Json: TypeAlias = Mapping[str, Any]
 
+HEADER_MARK = " (header)"
+
 
 def schema_names(part: Json) -> list[str]:
     """The schemas that a part of the document refers to."""
@@ -23,7 +25,7 @@ def schema_names(part: Json) -> list[str]:
 
 
 def parameter_row(parameter: Json) -> Row:
-    name = f"`{parameter['name']}`" + (" (header)" if parameter["in"] == "header" else "")
+    name = f"`{parameter['name']}`" + (HEADER_MARK if parameter["in"] == "header" else "")
     sentences = [parameter["description"]]
     choices = parameter.get("schema", {}).get("enum", ())
     if len(choices) > 1 and any(f"`{choice}`" not in parameter["description"] for choice in choices):
@@ -41,11 +43,12 @@ def parameter_rows(operation: Json) -> list[Row]:
 
 def route_section(route: Route, operation: Json, universal: Sequence[Row], shared: Sequence[Row]) -> str:
     rows = [row for row in parameter_rows(operation) if row not in universal]
+    shared_names = [row.name.removesuffix(HEADER_MARK) for row in rows if row in shared]
     facts = {
         "[Body](#json-objects)": code_list(schema_names(operation.get("requestBody", {}))),
         "[Response](#json-objects)": code_list(schema_names(operation["responses"]["200"])),
         "gRPC method": route.rpc and f"`{route.rpc}`",
-        "[Shared parameters](#shared-parameters)": ", ".join(row.name for row in rows if row in shared),
+        "[Shared parameters](#shared-parameters)": ", ".join(shared_names),
     }
     summary = " ".join(f"{label}: {value}." for label, value in facts.items() if value)
     text = paragraphs(f"### `{route.method} {route.path}`", operation["description"], summary)
