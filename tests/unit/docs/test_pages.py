@@ -82,16 +82,16 @@ def test_every_page_is_listed() -> None:
 
 
 def test_guides_describe_a_new_cluster() -> None:
-    """Only the pages on upgrades speak of releases and feature levels. The tag of an image is no such mention."""
+    """Only upgrades and measurements name releases and feature levels. The tag of an image is no such mention."""
     earlier = re.compile(
         r"feature[\s-]+levels?\b|\blevel\s+[1-9]\b|storage\s+format\s+\d"
-        r"|(?<![\w.:])(?<!newTag: )0\.\d\.0\b(?!\.\d)|\b(?:earlier|older|previous)\s+releases?\b",
+        r"|(?<![\w.:])(?<!newTag: )(?<!tested with )0\.\d\.0\b(?!\.\d)"
+        r"|\b(?:earlier|older|previous)\s+releases?\b",
         re.IGNORECASE,
     )
     assert len(earlier.findall("A node of 0.2.0, or at\nlevel 3. Not ringhold:0.3.0, 127.0.0.1 or 0.0.0.0.")) == 2
-    guides = [
-        page for page in PAGES if page.parent.name in {"guide", "operate"} and not page.name.startswith("upgrade")
-    ]
+    exempt = {"upgrade.md", "upgrade-older.md", "performance.md"}
+    guides = [page for page in PAGES if page.parent.name in {"guide", "operate"} and page.name not in exempt]
     assert len(guides) > 30
     assert [(page.name, found) for page in guides for found in earlier.findall(page.read_text())] == []
 
