@@ -25,8 +25,8 @@ SPECIAL_CHECKS = {
     "Turns/TakeTurn": "`read` on the keys that were read",
     "Auth/ChangeAccess": "`admin`, except to end your own console session",
     "Indexes/CreateIndex": "`index` on the name and `read` on the prefix; for a new index, also `write`",
-    "Indexes/DropIndex": "`index` on the name and `read` on the prefix; "
-    "[owners of the keys](../operate/security.md#index-permissions) can also drop a reader's index",
+    "Indexes/DropIndex": "`index` on the name and `read` on the prefix, "
+    "with [an exception for the keys' owners](../operate/security.md#index-permissions)",
     "Indexes/RebuildIndex": "`index` on the name, `read` on the old and new prefixes, and `write` on the new one",
     "Indexes/CancelRebuild": "`index` on the name and `read` on the prefix",
     "Usage/CountUsage": "`read` on some keys under the prefix",

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import NamedTuple
 
 from . import ROOT
@@ -19,9 +20,10 @@ class Definition(NamedTuple):
     body: str
 
 
-def comment_text(comment: str) -> str:
+def first_paragraph(comment: str) -> str:
+    """The first paragraph. Later ones have details for readers of the file, and permissions, which have a column."""
     lines = [line.strip().removeprefix("//").strip() for line in comment.splitlines()]
-    return " ".join(line for line in lines if line and not line.startswith("buf:"))
+    return " ".join(line for line in takewhile(bool, lines) if not line.startswith("buf:"))
 
 
 def definitions(keyword: str) -> Iterator[Definition]:
@@ -29,9 +31,9 @@ def definitions(keyword: str) -> Iterator[Definition]:
         package = ".".join(path.parent.relative_to(PROTO).parts)
         pattern = rf"{COMMENT}{keyword} (\w+) \{{\n((?s:.*?))^\}}"
         for comment, name, body in re.findall(pattern, path.read_text(), re.MULTILINE):
-            yield Definition(package, name, comment_text(comment), body)
+            yield Definition(package, name, first_paragraph(comment), body)
 
 
 def method_comments(service: Definition) -> dict[str, str]:
     found = re.findall(rf"{COMMENT} *rpc (\w+)", service.body, re.MULTILINE)
-    return {name: comment_text(comment) for comment, name in found}
+    return {name: first_paragraph(comment) for comment, name in found}

@@ -6,8 +6,8 @@ from ringhold.api.proto.api import distributed_storage_engine_pb2 as ringhold_do
 
 
 class DistributedStorageEngineStub(object):
-    """DistributedStorageEngine reads and writes values by key, and finds keys by one index entry. It does not support
-    versions, safe retries or pages.
+    """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
+    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
     """
 
     def __init__(self, channel):
@@ -39,8 +39,8 @@ class DistributedStorageEngineStub(object):
 
 
 class DistributedStorageEngineServicer(object):
-    """DistributedStorageEngine reads and writes values by key, and finds keys by one index entry. It does not support
-    versions, safe retries or pages.
+    """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
+    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
     """
 
     def Get(self, request, context):
@@ -51,7 +51,8 @@ class DistributedStorageEngineServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Set(self, request, context):
-        """Set creates a key or replaces its value and its index entry.
+        """Set creates or replaces a record. It removes the record's TTL, and replaces all of its explicit index entries with
+        the given one, if any. Declared indexes follow the new value.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -103,8 +104,8 @@ def add_DistributedStorageEngineServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DistributedStorageEngine(object):
-    """DistributedStorageEngine reads and writes values by key, and finds keys by one index entry. It does not support
-    versions, safe retries or pages.
+    """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
+    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
     """
 
     @staticmethod

@@ -19,6 +19,11 @@ def test_the_page_names_only_reasons_that_exist() -> None:
     assert set(re.findall(r"`([A-Z_]{5,})`", PAGE)) <= CLASS_BY_REASON.keys()
 
 
+def test_permissions_have_one_vocabulary() -> None:
+    """The tables name permissions as roles do, so a comment keeps the enum's names out of its first paragraph."""
+    assert re.findall(r"RIGHT_\w+", PAGE) == []
+
+
 def test_each_method_is_listed() -> None:
     """In the first table."""
     listed = {name for row in rows_of("ringhold.v1.KV") for name in re.findall(r"`(\w+)`", row.split("|")[1])}

@@ -44,16 +44,19 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListAccess(self, request, context):
-        """ListAccess returns all users, roles and tokens. It needs RIGHT_ADMIN.
+        """ListAccess returns all users, roles and tokens.
+
+        It needs RIGHT_ADMIN.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeAccess(self, request, context):
-        """ChangeAccess creates, replaces and deletes users, roles and tokens. It returns when the nodes use the new rules. It
-        needs RIGHT_ADMIN. While there are no users, it must come from the machine of the called node. ChangeAccess is
-        idempotent.
+        """ChangeAccess creates, replaces and deletes users, roles and tokens. It is idempotent, and returns when the nodes
+        use the new rules. While there are no users, it must come from the called node's machine.
+
+        It needs RIGHT_ADMIN.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -6,8 +6,10 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2 as ringhold_dot_api_dot_p
 
 
 class BackupsStub(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
-    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
+    TakePoint on level 3. Every method can be repeated, at any node.
+
+    Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """
 
     def __init__(self, channel):
@@ -89,89 +91,108 @@ class BackupsStub(object):
 
 
 class BackupsServicer(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
-    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
+    TakePoint on level 3. Every method can be repeated, at any node.
+
+    Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """
 
     def BeginInstant(self, request, context):
-        """BeginInstant creates a consistent snapshot (an "instant") that all partitions keep until its lease ends. It needs a
-        leader in every partition, and pauses writes for the duration of one commit. A cluster keeps at most four
-        snapshots.
+        """BeginInstant creates a consistent snapshot (an "instant") that all partitions keep until its lease ends.
+
+        It needs a leader in every partition, and pauses writes for the duration of one commit. A cluster keeps at most
+        four snapshots.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadInstant(self, request, context):
-        """ReadInstant returns the next records of one partition in the snapshot. It slows down when it delays writes, and
-        fails with INSTANT_LOST if the partition no longer keeps the snapshot.
+        """ReadInstant returns the next records of one partition in the snapshot.
+
+        It slows down when it delays writes, and fails with INSTANT_LOST if the partition no longer keeps the snapshot.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def KeepInstant(self, request, context):
-        """KeepInstant renews the snapshot's lease in all partitions; reading does not renew it. It can fail with
-        INSTANT_LOST.
+        """KeepInstant renews the snapshot's lease in all partitions.
+
+        Reading does not renew it. It can fail with INSTANT_LOST.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndInstant(self, request, context):
-        """EndInstant releases a snapshot. It succeeds if the snapshot has already ended.
+        """EndInstant releases a snapshot.
+
+        It succeeds if the snapshot has already ended.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RecordBackup(self, request, context):
-        """RecordBackup records that a backup is complete, for Cluster.Status and the metrics.
+        """RecordBackup records that a backup is complete.
+
+        Cluster.Status and the metrics report it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PrepareRestore(self, request, context):
-        """PrepareRestore raises the revisions of the partitions to match a backup, so that versions never decrease. Watches
-        of a partition whose revision is raised end with COMPACTED.
+        """PrepareRestore raises the revisions of the partitions to match a backup, so that versions never decrease.
+
+        Watches of a partition whose revision is raised end with COMPACTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RestoreRecords(self, request, context):
-        """RestoreRecords writes records of any partitions, after PrepareRestore. If it fails, some may have been written.
+        """RestoreRecords writes records of any partitions, after PrepareRestore.
+
+        If it fails, some may have been written.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TakePoint(self, request, context):
-        """TakePoint creates a restore point by ending a journal's current intervals consistently, and renews its lease. It
-        pauses writes as BeginInstant does, and can fail with JOURNAL_LOST. This method and the following ones need feature
-        level 3.
+        """TakePoint creates a restore point by ending a journal's current intervals consistently, and renews its lease.
+
+        It pauses writes as BeginInstant does, and can fail with JOURNAL_LOST. This method and the following ones need
+        feature level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadJournal(self, request, context):
-        """ReadJournal returns the next records that have changed in an interval that has ended. It fails with JOURNAL_LOST.
+        """ReadJournal returns the next records that have changed in an interval that has ended.
+
+        It can fail with JOURNAL_LOST.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndJournal(self, request, context):
-        """EndJournal frees the space of a journal. It succeeds if the journal has ended before.
+        """EndJournal frees the space of a journal.
+
+        It succeeds if the journal has ended before.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RecordPoint(self, request, context):
-        """RecordPoint records that a restore point is durable, for Cluster.Status and the metrics.
+        """RecordPoint records that a restore point is durable.
+
+        Cluster.Status and the metrics report it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -185,7 +206,9 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ChangeMode(self, request, context):
-        """ChangeMode returns when all partitions have the mode. It fails with MODE_CHANGED unless its step is the next one.
+        """ChangeMode sets the mode, and returns when all partitions have it.
+
+        It fails with MODE_CHANGED unless its step is the next one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -279,8 +302,10 @@ def add_BackupsServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Backups(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
-    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
+    TakePoint on level 3. Every method can be repeated, at any node.
+
+    Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """
 
     @staticmethod

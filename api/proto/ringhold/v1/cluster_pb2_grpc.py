@@ -53,6 +53,7 @@ class ClusterServicer(object):
 
     def Topology(self, request, context):
         """Topology returns the nodes, and the replicas and the leader of each partition, as the called node knows them.
+
         Clients use it to send requests directly to the leader of a key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -60,7 +61,9 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Status(self, request, context):
-        """Status returns the health and the load of every node. The called node asks all others.
+        """Status returns the health and the load of every node.
+
+        The called node asks all others.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -83,8 +86,11 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Scrub(self, request, context):
-        """Scrub reads everything that the called node has stored, verifies the checksums, and compares the records with other
-        replicas. Damaged replicas are rebuilt. A node runs one scrub at a time, and cancels it if the call is cancelled.
+        """Scrub verifies the called node's checksums, compares its records with other replicas, and rebuilds damaged
+        replicas.
+
+        It reads everything that the node has stored. A node runs one scrub at a time, and cancels it if the call is
+        cancelled.
         buf:lint:ignore RPC_RESPONSE_STANDARD_NAME
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -92,8 +98,10 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Activity(self, request, context):
-        """Activity returns what the nodes are busy with: their counts of requests, recent slow requests, hot keys and heavy
-        callers. The called node asks all others. Keys are returned only to a user who may read them.
+        """Activity returns every node's request counts, recent slow requests, hot keys and heavy callers. Only keys that the
+        user may read are returned.
+
+        The called node asks all others.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

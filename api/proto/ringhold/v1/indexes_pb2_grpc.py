@@ -50,43 +50,52 @@ class IndexesServicer(object):
 
     def CreateIndex(self, request, context):
         """CreateIndex declares an index. It returns when all writes maintain it; existing records are indexed in the
-        background. With the same definition it is idempotent, and starts a FAILED build again. It needs RIGHT_INDEX for the
-        name and RIGHT_READ for the prefix, and for a new index also RIGHT_WRITE.
+        background. With the same definition it is idempotent, and restarts a FAILED build.
+
+        It needs RIGHT_INDEX for the name and RIGHT_READ for the prefix, and for a new index also RIGHT_WRITE.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDefinitions(self, request, context):
-        """ListDefinitions returns the declared indexes for whose names the user has RIGHT_QUERY or RIGHT_INDEX, and those
-        on keys that it may write. Partitions that do not answer are left out of the state and the progress.
+        """ListDefinitions returns the declared indexes that the user may see. Partitions that do not answer are left out of
+        the state and the progress.
+
+        A user sees an index with RIGHT_QUERY or RIGHT_INDEX for its name, or RIGHT_WRITE for any key that it covers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DropIndex(self, request, context):
-        """DropIndex makes an index unavailable to queries. Its entries are removed in the background; then its name is free.
-        It is idempotent, and needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If a user has these without
-        RIGHT_WRITE, then RIGHT_READ and RIGHT_WRITE for the prefix are enough too, with RIGHT_INDEX for any name.
+        """DropIndex makes an index unavailable to queries, and is idempotent. Its entries are removed in the background; then
+        its name is free.
+
+        It needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If an index is managed by a user who cannot write
+        its keys, the owners of those keys can drop it too. They need RIGHT_READ and RIGHT_WRITE for its prefix, and
+        RIGHT_INDEX for any name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RebuildIndex(self, request, context):
-        """RebuildIndex starts building a successor of an index with the latest rules. The index serves until the successor is
-        complete, and is then replaced by it. A request for the successor that is being built changes nothing, one for
-        another is refused, and a FAILED successor is replaced. It needs feature level 3, RIGHT_INDEX for the name,
-        RIGHT_READ for the old and the new prefix, and RIGHT_WRITE for the new one.
+        """RebuildIndex starts building a successor with the latest rules, which replaces the index once it is complete. It
+        needs feature level 3.
+
+        The index serves until then. A request for the successor that is being built changes nothing, one for another is
+        refused, and a FAILED successor is replaced. It needs RIGHT_INDEX for the name, RIGHT_READ for the old and the new
+        prefix, and RIGHT_WRITE for the new one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelRebuild(self, request, context):
-        """CancelRebuild drops the successor of an index, and keeps the index. It is idempotent, and needs RIGHT_INDEX for the
-        name and RIGHT_READ for the prefix of the index.
+        """CancelRebuild drops the successor of an index, and keeps the index. It is idempotent.
+
+        It needs RIGHT_INDEX for the name and RIGHT_READ for the prefix of the index.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

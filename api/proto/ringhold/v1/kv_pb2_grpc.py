@@ -6,8 +6,9 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2 as ringhold_dot_api_dot_proto_
 
 
 class KVStub(object):
-    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
-    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
+    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
+    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    results, but not a snapshot.
     """
 
     def __init__(self, channel):
@@ -94,8 +95,9 @@ class KVStub(object):
 
 
 class KVServicer(object):
-    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
-    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
+    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
+    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    results, but not a snapshot.
     """
 
     def Get(self, request, context):
@@ -106,37 +108,35 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Set(self, request, context):
-        """Set creates the record of a key, or replaces its value and all of its index entries.
+        """Set creates a record, or replaces its value, its TTL and its index entries.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Delete removes the record of a key. It succeeds if the key does not exist; then `existed` is false.
+        """Delete removes a record. If there is none, it succeeds with `existed` false.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetByIndex(self, request, context):
-        """GetByIndex returns one page of the records that match a query on a secondary index, over all partitions, ordered by
-        index value, then by key.
+        """GetByIndex returns one page of an index's matches from all partitions, ordered by index value, then by key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Scan(self, request, context):
-        """Scan returns one page of the records whose keys have a prefix or are in a range, over all partitions, ordered by
-        key.
+        """Scan returns one page of a key prefix or range from all partitions, ordered by key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Increment(self, request, context):
-        """Increment adds a number to the number in a record, which it creates if it does not exist, and returns the sum.
+        """Increment adds to the number in a record, creating it if necessary, and returns the sum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -150,34 +150,33 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Patch(self, request, context):
-        """Patch changes some fields of a record whose value is a JSON object. The record keeps its TTL and its explicit index
-        entries. It needs feature level 2.
+        """Patch changes fields of a JSON object. The record keeps its TTL and its explicit index entries. It needs feature
+        level 2.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Transact(self, request, context):
-        """Transact compares records, and executes one of two lists of operations, all in one atomic step. If an operation is
-        refused, the call fails with its error, and nothing changes. It is strictly serializable, and takes effect at most
-        once.
+        """Transact compares records and executes one of two lists of operations, as a strictly serializable transaction. If
+        an operation is refused, the call fails with its error, and nothing changes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Batch(self, request, context):
-        """Batch executes several operations. Each operation succeeds or fails on its own; there is no isolation between them.
-        Mutations of one key under the same request_id take effect in the order of the request. It accepts Get, Set,
-        Delete, Increment, Touch and Patch, without `return_previous` or `return_record`.
+        """Batch executes Get, Set, Delete, Increment, Touch and Patch operations, without `return_previous` or
+        `return_record`. Each succeeds or fails on its own, without isolation. Mutations of one key under the same
+        request_id keep their order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRange(self, request, context):
-        """DeleteRange removes the records whose keys have a prefix or are in a range, one page after the other. It is not
-        atomic. The first call removes nothing. A call with the same page token takes effect at most once.
+        """DeleteRange removes a key prefix or range page by page, not atomically. The first call removes nothing, and each
+        page token takes effect at most once.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -199,18 +198,19 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request_iterator, context):
-        """Watch reports each change of the selected records once, in the order of its partition. Each request begins or
-        cancels one watch, and a stream can have any number of them. For a single watch, send one request without a
-        `watch_id`; the sending side may then be closed. If the stream fails, any node continues each watch from its last
-        token.
+        """Watch reports each change of the selected records once, in the order of its partition. If the stream fails, any
+        node continues each watch from its last token.
+
+        Each request begins or cancels one watch, and a stream can have any number of them. For a single watch, send one
+        request without a `watch_id`; the sending side may then be closed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Resolve(self, request, context):
-        """Resolve determines the outcome of a mutation that failed with IN_DOUBT. If the mutation has not been applied yet,
-        Resolve aborts it: it will never be applied. Resolve is idempotent.
+        """Resolve determines the outcome of a mutation that failed with IN_DOUBT, and aborts it if it has not been applied
+        yet. It is idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -302,8 +302,9 @@ def add_KVServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class KV(object):
-    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
-    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
+    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
+    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    results, but not a snapshot.
     """
 
     @staticmethod

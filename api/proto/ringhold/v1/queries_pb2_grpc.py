@@ -65,18 +65,21 @@ class QueriesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PatchMatches(self, request, context):
-        """PatchMatches patches each record that meets the criteria once, one page after the other. It is not atomic. The
-        first call changes nothing, and a call with the same page token takes effect at most once. A token is valid for
-        five minutes. It requires the write permission.
+        """PatchMatches patches each record that meets the criteria once, in pages like DeleteRange. A page token is valid for
+        five minutes.
+
+        It is not atomic. The first call changes nothing, and a call with the same page token takes effect at most once. It
+        needs RIGHT_READ and RIGHT_WRITE for the prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PatchFirst(self, request, context):
-        """PatchFirst patches the first record that meets the criteria, and returns it. It is a mutation like Patch: with the
-        same request_id and anchor it takes effect at most once, and returns the same record. It needs feature level 4, and
-        the write permission.
+        """PatchFirst patches the first record that meets the criteria, and returns it. A retry with the same request_id and
+        anchor returns the same record and changes nothing. It needs feature level 4.
+
+        It needs RIGHT_READ and RIGHT_WRITE for the prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -84,7 +87,9 @@ class QueriesServicer(object):
 
     def DeleteByCriteria(self, request, context):
         """DeleteByCriteria deletes each record that meets the criteria, with the same paging as PatchMatches. It needs
-        feature level 4, and the write permission.
+        feature level 4.
+
+        It needs RIGHT_READ and RIGHT_WRITE for the prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

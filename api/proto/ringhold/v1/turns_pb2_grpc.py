@@ -32,15 +32,18 @@ class TurnsServicer(object):
     """
 
     def TakeTurn(self, request, context):
-        """TakeTurn puts a ticket into the queues of its keys, unless it is there, and waits until it is the first. A ticket
-        that is not taken again leaves the queues 2 s after the response.
+        """TakeTurn puts a ticket into the queues of its keys, unless it is there, and waits until it is the first.
+
+        A ticket that is not taken again leaves the queues 2 s after the response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndTurn(self, request, context):
-        """EndTurn removes a ticket from its queues. It succeeds if the ticket is in none.
+        """EndTurn removes a ticket from its queues.
+
+        It succeeds if the ticket is in none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

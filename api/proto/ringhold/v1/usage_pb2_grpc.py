@@ -6,7 +6,7 @@ from ringhold.api.proto.ringhold.v1 import usage_pb2 as ringhold_dot_api_dot_pro
 
 
 class UsageStub(object):
-    """Usage counts the records under prefixes, and keeps their quotas. Every node serves it.
+    """Usage counts the records under prefixes, and keeps their quotas.
     """
 
     def __init__(self, channel):
@@ -33,7 +33,7 @@ class UsageStub(object):
 
 
 class UsageServicer(object):
-    """Usage counts the records under prefixes, and keeps their quotas. Every node serves it.
+    """Usage counts the records under prefixes, and keeps their quotas.
     """
 
     def CountUsage(self, request, context):
@@ -48,15 +48,16 @@ class UsageServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ChangeQuota(self, request, context):
-        """ChangeQuota sets or removes the quota of a prefix. It needs RIGHT_QUOTA for the prefix, and feature level 3. It is
-        idempotent.
+        """ChangeQuota sets or removes the quota of a prefix. It is idempotent, and needs feature level 3.
+
+        It needs RIGHT_QUOTA for the prefix.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListQuotas(self, request, context):
-        """ListQuotas returns the quotas on prefixes for which the user has RIGHT_READ or RIGHT_QUOTA.
+        """ListQuotas returns the quotas on prefixes for which the user has the `read` or `quota` permission.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -88,7 +89,7 @@ def add_UsageServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Usage(object):
-    """Usage counts the records under prefixes, and keeps their quotas. Every node serves it.
+    """Usage counts the records under prefixes, and keeps their quotas.
     """
 
     @staticmethod
