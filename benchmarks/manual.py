@@ -53,7 +53,8 @@ OVERLOAD_ROWS = {
     "Writes, 32 `AsyncClient`s": overload.Trial("writes", "many", 3),
     "Queries, 32 `AsyncClient`s": overload.Trial("queries", "many", 3),
 }
-OVERLOAD_S = 4.0
+OVERLOAD_S = 8.0
+"""In a shorter load, Ringhold's clients only queue the excess, which flatters the goodput."""
 
 HEADLINE_SYSTEMS = (*ENGINES.values(), ETCD, POSTGRESQL)
 HEADLINE_ROWS = {
