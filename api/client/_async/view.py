@@ -1,4 +1,4 @@
-"""Namespaces and codecs. See docs/guide/recipes.md."""
+"""Namespaces and codecs. See docs/guide/records.md."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from copy import deepcopy

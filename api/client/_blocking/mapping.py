@@ -1,4 +1,4 @@
-"""A view as a dictionary. See docs/guide/recipes.md."""
+"""A view as a dictionary. See docs/guide/records.md."""
 
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import Any

@@ -1,5 +1,5 @@
 # Written by `make client` from _async/view.py: change that module instead.
-"""Namespaces and codecs. See docs/guide/recipes.md."""
+"""Namespaces and codecs. See docs/guide/records.md."""
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
