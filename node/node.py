@@ -37,8 +37,6 @@ from .datadir.disk_space import (
 )
 from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
-from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
-from .gateway.routing.retries import RetryConfig
 from .indexes.build_quotas import BuildQuotas
 from .indexes.claim_audit import ClaimAudit
 from .indexes.service import IndexService
@@ -74,6 +72,8 @@ from .replication.events import (
 )
 from .replication.leadership_log import LeadershipLog
 from .replication.replication import GroupsConfig, NodeProcess, Replication
+from .router.peer_service import PeerHandler, PeerService, at_once, in_task
+from .router.retries import RetryConfig
 from .runtime.clock import Clock, wall_clock_ms
 from .runtime.events import EventLog
 from .runtime.supervisor import ErrorHandler, Supervisor

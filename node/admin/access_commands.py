@@ -23,11 +23,11 @@ from ...ring import changes
 from ...ring.access import AccessOperation, EndSession, Right, Role
 from ...ring.feature_levels import BACKUPS_LEVEL, ENDED_SESSIONS_LEVEL, INDEXES_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
-from ..gateway.routing.router import LeaderAttempt, Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
+from ..router.router import LeaderAttempt, Router
 from ..runtime.clock import Clock
 from ..statemachine.levels import not_enabled
 

@@ -23,8 +23,8 @@ from ...api.proto.ringhold.v1.cluster_pb2 import (
 )
 from ...ring.access import Permissions, Right
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
-from ..gateway.routing.failures import PEER_ERRORS
-from ..gateway.routing.router import Router
+from ..router.failures import PEER_ERRORS
+from ..router.router import Router
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit

@@ -4,9 +4,9 @@ from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.hashing import key_hash, partition_of
 from ...ring.topology import group_of_partition
-from ..gateway.routing.leader_cache import LeaderCache
-from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
+from ..router.leader_cache import LeaderCache
+from ..router.router import Router
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from ..statemachine.stored_names import public_name
 from .copy_status import node_name

@@ -15,10 +15,10 @@ from ...ring.access import Permissions, Right
 from ...ring.feature_levels import QUOTAS_LEVEL
 from ...ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
 from ..context import NodeContext
-from ..gateway.routing.router import LeaderAttempt, Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
+from ..router.router import LeaderAttempt, Router
 from ..statemachine.levels import not_enabled
 from .quota_sums import QuotaSums
 

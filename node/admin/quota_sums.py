@@ -1,6 +1,6 @@
 """Sums the tallies of all leaders for each quota, and tells this node's leaders which quotas are used up.
 
-See node/gateway/usage/.
+See node/usage/.
 """
 
 import asyncio
@@ -11,9 +11,9 @@ from typing import NamedTuple
 from ...api.proto.ringhold.internal.v1.peer_pb2 import QuotaTalliesReply, QuotaTally, Reply, Request
 from ...ring.topology import SYSTEM_GROUP, NodeState, Quota, Topology
 from ..context import NodeContext
-from ..gateway.routing.router import Router
-from ..gateway.routing.scatter import ask_nodes
 from ..replication.replication import Replication
+from ..router.router import Router
+from ..router.scatter import ask_nodes
 from ..statemachine.quotas import FullQuotas
 
 BUSY_INTERVAL_S = 1.0

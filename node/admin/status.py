@@ -12,12 +12,12 @@ from ...gossip.core.member import Member
 from ...ring.feature_levels import LAG_REPORTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..backups.last_backup import newest_backup, reported_points
-from ..gateway.routing.leader_cache import IsReachable, LeaderCache
-from ..gateway.routing.router import Router
-from ..gateway.routing.scatter import ask_nodes
 from ..own_records.topology_store import TopologyStore
 from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
+from ..router.leader_cache import IsReachable, LeaderCache
+from ..router.router import Router
+from ..router.scatter import ask_nodes
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health

@@ -9,9 +9,9 @@ from google.protobuf.message import DecodeError, Message
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ..gateway.records import unreadable
-from ..gateway.routing.router import LeaderAttempt, Router
 from ..peers.exchange import RequestLost
+from ..router.records import unreadable
+from ..router.router import LeaderAttempt, Router
 
 GROUPS_AT_ONCE = 64
 
@@ -28,7 +28,7 @@ class BackupPeers:
         self.handlers = handlers
 
     async def call(self, node: str, group: int, request: Request, timeout_s: float) -> Reply:
-        """One attempt. Raises the errors of routing/failures.py."""
+        """One attempt. Raises the errors of router/failures.py."""
         if node == self.router.node_id:
             request.timeout_ms = max(1, int(timeout_s * 1000))
             return await self.handlers[request.WhichOneof("body") or ""](request)

@@ -16,8 +16,8 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
-from ..gateway.routing.failures import PEER_ERRORS
 from ..peers.exchange import RequestLost
+from ..router.failures import PEER_ERRORS
 from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from ..statemachine.journals import JOURNALS_MAX

@@ -1,6 +1,6 @@
 """What the leader of a group does for backups: it holds the group, logs markers and other commands, and answers.
 
-The methods raise the errors of routing/failures.py. Each gets a request of another node, or the same of this one.
+The methods raise the errors of router/failures.py. Each gets a request of another node, or the same of this one.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
 from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, WITNESSES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
-from ..gateway.routing.failures import PEER_ERRORS
 from ..peers.exchange import RequestLost
 from ..replication.pending import Applied, LeadershipLost
 from ..replication.replication import Replication
+from ..router.failures import PEER_ERRORS
 from ..statemachine.backup_commands import (
     BACKUP_COMMAND,
     INSTANT_BYTES,

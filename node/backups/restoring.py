@@ -10,14 +10,14 @@ from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsReq
 from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
-from ..gateway.mutations import checked_ttl, refusal_of
-from ..gateway.outcomes import applied_outcome
-from ..gateway.submitter import Submitter
 from ..replication.pending import Applied
+from ..router.outcomes import applied_outcome
 from ..runtime.slices import ITEM_WORK, Slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
+from ..transactions.mutations import checked_ttl, refusal_of
+from ..transactions.submitter import Submitter
 
 Restored = tuple[BackupRecord, bytes]
 """A record with its operation."""

@@ -13,10 +13,10 @@ from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOT
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
 from ..gateway.gateway import Gateway
-from ..gateway.peer_service import PeerHandler, in_task
-from ..gateway.routing.failures import UNANSWERED
-from ..gateway.routing.router import LeaderAttempt
 from ..replication.replication import Replication
+from ..router.failures import UNANSWERED
+from ..router.peer_service import PeerHandler, in_task
+from ..router.router import LeaderAttempt
 from ..statemachine.backup_commands import (
     INSTANT_BYTES,
     LEASE_MS_MAX,

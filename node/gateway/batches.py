@@ -19,14 +19,17 @@ from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
+from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..router.ordered_commands import run_in_order
+from ..router.outcomes import applied_outcome
+from ..router.records import get_response, header_of, is_stale, stale_header_of
+from ..router.response_memory import Gathering, GatheringRoom
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
-from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
-from .gathering import Gathering, GatheringRoom
-from .mutations import (
+from ..transactions.mutations import (
     MUTATIONS,
     Mutation,
     MutationRequest,
@@ -35,10 +38,7 @@ from .mutations import (
     previous_not_allowed,
     record_not_allowed,
 )
-from .outcomes import applied_outcome
-from .records import get_response, header_of, is_stale, stale_header_of
-from .routing.ordered_commands import run_in_order
-from .submitter import Submitter
+from ..transactions.submitter import Submitter
 
 OPERATION_WORK = 256
 """Of passing a light operation on. A batch that exceeds a slice waits for its turn before it begins."""

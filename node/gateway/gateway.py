@@ -26,10 +26,28 @@ from ...ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, QUERY_SHARES_LEVEL
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
+from ..query.execution.aggregates import Aggregates
+from ..query.execution.coalesced_lookups import Joins
+from ..query.execution.guarded_queries import GuardedQueries
+from ..query.execution.index_pages import index_page, index_sizes
+from ..query.execution.partial_results import offers_shares
+from ..query.execution.pipeline import Pipeline
+from ..query.execution.query_pages import QueryPages
+from ..query.execution.scan_pages import scan_page
+from ..query.execution.scatter_gather import Coverage
+from ..query.leader.local_query import LocalQueries
+from ..query.planning.planner import Planner
+from ..query.planning.request_filters import filter_of
 from ..replication.groups import Groups
 from ..replication.liveness import Liveness
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
+from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..router.outcomes import applied_outcome, check_answered, read_outcome
+from ..router.records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
+from ..router.response_memory import GatheringRoom
+from ..router.retries import RetryConfig, RetryPolicy
+from ..router.router import Router
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
@@ -37,42 +55,13 @@ from ..statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, decode_
 from ..statemachine.levels import check_enabled, not_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
-from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
-from .batches import BatchInProgress, check_batch
-from .bulk.delete_filtered import FilteredDeletes, scan_of
-from .bulk.delete_matches import MatchDeletes
-from .bulk.delete_range import RangeDeletes
-from .bulk.first_notes import Notes, note_in
-from .bulk.key_pages import KeyPages
-from .bulk.patch_first import FirstPatches
-from .bulk.patch_matches import MatchPatches
-from .gathering import GatheringRoom
-from .leader.local_claims import LocalClaims
-from .leader.local_history import LocalHistory
-from .leader.local_query import LocalQueries
-from .leader.observers import Observers
-from .leader.service import LeaderService
-from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
-from .outcomes import applied_outcome, check_answered, read_outcome
-from .queries.execution.aggregates import Aggregates
-from .queries.execution.coalesced_lookups import Joins
-from .queries.execution.coverage import Coverage
-from .queries.execution.guarded_queries import GuardedQueries
-from .queries.execution.index_pages import index_page, index_sizes
-from .queries.execution.partial_results import offers_shares
-from .queries.execution.pipeline import Pipeline
-from .queries.execution.query_pages import QueryPages
-from .queries.execution.scan_pages import scan_page
-from .queries.planning.planner import Planner
-from .queries.planning.request_filters import filter_of
-from .records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
-from .routing.retries import RetryConfig, RetryPolicy
-from .routing.router import Router
-from .submitter import Submitter
-from .transactions.claim_prediction import ClaimPredictor
-from .transactions.coordinator import Coordinator
-from .transactions.plans import plan_across_shards, plan_transaction
-from .transactions.requests import (
+from ..transactions.claim_prediction import ClaimPredictor
+from ..transactions.coordinator import Coordinator
+from ..transactions.local_claims import LocalClaims
+from ..transactions.mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
+from ..transactions.observers import Observers
+from ..transactions.plans import plan_across_shards, plan_transaction
+from ..transactions.requests import (
     check_operands_enabled,
     check_size_enabled,
     cross_partition,
@@ -81,13 +70,24 @@ from .transactions.requests import (
     transact_response,
     unlocked_conditions,
 )
-from .transactions.resolver import Resolver
-from .transactions.validation import Validation
-from .turns import Turns
-from .usage.pages import UsagePages
-from .usage.service import UsageCounts
-from .watch.change_feed import ChangeFeed
-from .watch.streams import Watches
+from ..transactions.resolver import Resolver
+from ..transactions.submitter import Submitter
+from ..transactions.turns import Turns
+from ..transactions.validation import Validation
+from ..usage.pages import UsagePages
+from ..usage.service import UsageCounts
+from ..watch.change_feed import ChangeFeed
+from ..watch.local_history import LocalHistory
+from ..watch.streams import Watches
+from .batches import BatchInProgress, check_batch
+from .bulk.delete_filtered import FilteredDeletes, scan_of
+from .bulk.delete_matches import MatchDeletes
+from .bulk.delete_range import RangeDeletes
+from .bulk.first_notes import Notes, note_in
+from .bulk.key_pages import KeyPages
+from .bulk.patch_first import FirstPatches
+from .bulk.patch_matches import MatchPatches
+from .leader_service import LeaderService
 
 SMALL_TRANSACTION_BYTES_MAX = 256 * KIB
 

@@ -18,11 +18,10 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, LARGE_STEPS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
-from ..gateway.routing.failures import PEER_ERRORS
-from ..gateway.submitter import Submitter
 from ..replication.pacer import Job
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
+from ..router.failures import PEER_ERRORS
 from ..runtime.slices import with_pauses
 from ..statemachine.array_fields import DONE, NOT_BEGUN
 from ..statemachine.catalog import BUILDING, encode_index_command, load_copy
@@ -31,6 +30,7 @@ from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Reader
+from ..transactions.submitter import Submitter
 from .build_quotas import BuildQuotas, BuildRoom
 from .build_schedule import BuildSchedule
 from .expired_records import is_expired, remove_expired

@@ -12,11 +12,11 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ...ring.feature_levels import GAPLESS_INDEXES_LEVEL, INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
-from ..gateway.records import unreadable
-from ..gateway.routing.router import LeaderAttempt, Router
 from ..peers.exchange import RequestLost
 from ..replication.pending import LeadershipLost, only_copy_damaged
 from ..replication.replicas import ReplicaSet
+from ..router.records import unreadable
+from ..router.router import LeaderAttempt, Router
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import Slice
 from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog

@@ -10,8 +10,7 @@ from typing import NamedTuple
 
 from ...api.errors import RingholdError
 from ..context import NodeContext
-from ..gateway.routing.router import Router
-from ..gateway.transactions.coordinator import Coordinator
+from ..router.router import Router
 from ..runtime.slices import Slice
 from ..scrub.progress import unread
 from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
@@ -19,6 +18,7 @@ from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, index_range, split_index_key
+from ..transactions.coordinator import Coordinator
 from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
 
 STEP_S_MAX = 3.0

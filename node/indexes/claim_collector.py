@@ -12,14 +12,14 @@ from ...api.errors import RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ..context import NodeContext
-from ..gateway.routing.router import Router
-from ..gateway.transactions.coordinator import Coordinator
-from ..gateway.transactions.plans import group_of_key
 from ..replication.replicas import ReplicaSet
+from ..router.router import Router
 from ..statemachine.catalog import load_copy
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..storage.checksums import Damaged, decode_message
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, keys_with_prefix, kind_range
+from ..transactions.coordinator import Coordinator
+from ..transactions.plans import group_of_key
 
 PAGE_CLAIMS_MAX = 64
 PAGE_BYTES_MAX = 64 * KIB

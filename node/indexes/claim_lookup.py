@@ -9,12 +9,12 @@ from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ClaimsReply, ClaimsRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ..context import NodeContext
-from ..gateway.routing.router import Router
-from ..gateway.routing.scatter import Question, Refusals, ask_leaders
-from ..gateway.transactions.claims import group_of_claim
 from ..peers.exchange import RequestLost
+from ..router.router import Router
+from ..router.scatter import Question, Refusals, ask_leaders
 from ..storage.checksums import Damaged, decode_message
 from ..storage.keyspace import Kind, prefix
+from ..transactions.claims import group_of_claim
 
 ENTRIES_MAX = 64
 """The entries in one request, each of which costs one read of the engine."""

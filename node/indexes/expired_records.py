@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..context import NodeContext
-from ..gateway.outcomes import check_answered
-from ..gateway.routing.router import Router
+from ..router.outcomes import check_answered
+from ..router.router import Router
 from ..statemachine.encoding import split_expiry
 from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.operations import CHECK, Command, encode_operation

@@ -11,10 +11,8 @@ from ...ring.access import Permissions, Right
 from ...ring.feature_levels import BUILD_USERS_LEVEL, FAILED_INDEXES_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
-from ..gateway.routing.router import Router
-from ..gateway.submitter import Submitter
-from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
+from ..router.router import Router
 from ..runtime.slices import Slice
 from ..statemachine.catalog import (
     BUILDING,
@@ -29,6 +27,8 @@ from ..statemachine.catalog import (
     rules_of,
 )
 from ..statemachine.stored_names import public_name, stored_name
+from ..transactions.coordinator import Coordinator
+from ..transactions.submitter import Submitter
 from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder
 from .catalogs import Catalogs

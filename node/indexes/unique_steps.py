@@ -8,11 +8,11 @@ from collections.abc import Sequence
 
 from ...api.errors import Overloaded, Reason
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
-from ..gateway.outcomes import applied_outcome
-from ..gateway.submitter import Submitter
 from ..replication.proposals import BUILD_ID_PREFIX
+from ..router.outcomes import applied_outcome
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
 from ..statemachine.operations import Command, encode_index_record
+from ..transactions.submitter import Submitter
 
 DUPLICATE_PROBLEM = "another record has the same value"
 

@@ -1,4 +1,4 @@
-"""The stored tallies of quotas, with which a start need not read their records. See node/gateway/usage/.
+"""The stored tallies of quotas, with which a start need not read their records. See node/usage/.
 
 Those of a group count only if the newest of them names the group's present state. So whatever changes the rows without
 knowing them, such as an earlier release, a snapshot or `ringhold recover`, also voids them.

@@ -26,7 +26,7 @@ from ...ring.access import Right
 from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
-from ..gateway.routing.router import LeaderAttempt, Router
+from ..router.router import LeaderAttempt, Router
 from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade

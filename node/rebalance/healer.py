@@ -14,9 +14,9 @@ from ...gossip.alignment import aligned_pause_s
 from ...ring.changes import TopologyChangeRefused
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import InvalidTopology, NodeState, Topology
-from ..gateway.routing.router import Router
-from ..gateway.routing.scatter import ask_nodes
 from ..raft.configuration import is_quorum
+from ..router.router import Router
+from ..router.scatter import ask_nodes
 from ..runtime.events import EventLog
 from .healing_rules import FORGET_S, Decision, Evidence, Wait, WaitReason, decide, names
 from .moves import joint_halves, voters_of_moving_groups

@@ -24,10 +24,10 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 )
 from ...ring.changes import complete_moves
 from ...ring.topology import InvalidTopology, NodeState, Topology
-from ..gateway.routing.failures import PEER_ERRORS
-from ..gateway.routing.router import Router
-from ..gateway.routing.scatter import ask_nodes
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ..router.failures import PEER_ERRORS
+from ..router.router import Router
+from ..router.scatter import ask_nodes
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..statemachine.cost import DISK_FACTOR

@@ -1,9 +1,9 @@
 """Builds the parts that change the cluster: its nodes, and where replicas are."""
 
 from ..context import NodeContext
-from ..gateway.routing.router import Router
 from ..membership.cluster_membership import ClusterMembership
 from ..replication.replication import Replication
+from ..router.router import Router
 from ..snapshots.installation import InstallCounts
 from .admin_commands import AdminCommands
 from .cluster_upgrade import ClusterUpgrade

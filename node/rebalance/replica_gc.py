@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
 from ...ring.topology import NodeState
-from ..gateway.routing.failures import PEER_ERRORS
-from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
 from ..replication.replicas import ReplicaSet
+from ..router.failures import PEER_ERRORS
+from ..router.router import Router
 from ..runtime.clock import Clock
 
 CHECK_INTERVAL_S = 1.0

@@ -15,12 +15,12 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import EpochReply, Reply, Reques
 from ...ring.access import InvalidAccessRules
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..gateway.peer_service import in_task
 from ..own_records.topology_store import TopologyStore
 from ..peers.exchange import Respond
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..replication.proposals import Proposals
+from ..router.peer_service import in_task
 from ..statemachine.topology import TopologyOutcome, TopologyStateMachine, TopologyVerdict, encode_change
 
 PROPOSAL_S_MAX = 5.0

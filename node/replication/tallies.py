@@ -1,4 +1,4 @@
-"""Keeps, for each replica and each prefix with a quota, the bytes of its records. See node/gateway/usage/.
+"""Keeps, for each replica and each prefix with a quota, the bytes of its records. See node/usage/.
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
 leader has its figures at once. Tallies are not replicated: no row of a group and no outcome depends on them. Each batch

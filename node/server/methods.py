@@ -37,19 +37,19 @@ from ..backups.restoring import check_restored_batch
 from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
-from ..gateway.queries.execution.aggregates import check_aggregation_lists
-from ..gateway.queries.execution.query_pages import check_order_length, check_query_lists
-from ..gateway.queries.planning.selection_ranges import check_lengths
-from ..gateway.transactions.requests import check_transaction_size
-from ..gateway.turns import check_key_count
 from ..indexes.service import IndexService
+from ..query.execution.aggregates import check_aggregation_lists
+from ..query.execution.query_pages import check_order_length, check_query_lists
+from ..query.planning.selection_ranges import check_lengths
 from ..rebalance.admin_commands import AdminCommands
+from ..transactions.requests import check_transaction_size
+from ..transactions.turns import check_key_count
 from . import deprecated, earlier_clients
 from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
 from .admission.request_limits import check_access_change, check_cluster_change
-from .legacy import LegacyService
+from .distributed_storage_engine import LegacyService
 
 KV = "ringhold.v1.KV"
 QUERIES = "ringhold.v1.Queries"

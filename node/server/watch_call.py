@@ -8,8 +8,8 @@ from typing import Any, TypeAlias
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...ring.access import Permissions, Right
-from ..gateway.watch.streams import WatchStream
 from ..runtime.slices import ITEM_WORK, Slice
+from ..watch.streams import WatchStream
 from .access.rights import keep_allowed
 from .admission.unread_answers import UnreadAnswers
 

@@ -174,7 +174,7 @@ class SortIndex(Struct, frozen=True):
 
 
 class Sorting(Struct, frozen=True):
-    """The matches get pairs of these fields, and come in their order (gateway/leader/sorting.py).
+    """The matches get pairs of these fields, and come in their order (query/leader/sorting.py).
 
     `descending` is the direction of the first field, and those at the `inverted` places have the other. The source
     gives the direction of the page, which differs for a previous one.

@@ -1,4 +1,4 @@
-"""The size of a record, as `ringhold du` and quotas count it. See node/gateway/usage/."""
+"""The size of a record, as `ringhold du` and quotas count it. See node/usage/."""
 
 from struct import Struct
 

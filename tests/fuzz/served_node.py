@@ -19,7 +19,6 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.activity import ActivityCollector, ActivityLog
 from ringhold.node.admin.explanation import KeyExplainer
-from ringhold.node.gateway.watch.streams import Watches
 from ringhold.node.indexes.service import IndexService
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
@@ -29,6 +28,7 @@ from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import Backends, handlers_of
+from ringhold.node.watch.streams import Watches
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 

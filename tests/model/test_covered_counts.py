@@ -9,7 +9,7 @@ from pydantic import BaseModel, Field
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index
-from ringhold.node.gateway.leader import local_query
+from ringhold.node.query.leader import local_query
 from ringhold.node.reading.filtered_queries import Examination
 
 pytestmark = pytest.mark.long

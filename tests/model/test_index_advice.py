@@ -21,7 +21,7 @@ from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, RingholdE
 from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api.client._core.declared_indexes import outdated_text
 from ringhold.node.admin.health_advice import HEALTH_ADVICE
-from ringhold.node.gateway.queries.execution import sort_warnings
+from ringhold.node.query.execution import sort_warnings
 
 pytestmark = pytest.mark.long
 

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire import joining
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.queries.execution.coverage import Coverage
+from ringhold.node.query.execution.scatter_gather import Coverage
 
 from .cluster import Cluster, World
 

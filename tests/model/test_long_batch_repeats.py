@@ -11,7 +11,7 @@ from simulation.world.loop import holds_within
 from support.virtual_time import virtual_time
 
 from ringhold import Get, Patch, RingholdError
-from ringhold.node.gateway.routing import ordered_commands
+from ringhold.node.router import ordered_commands
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from model.test_counts_under_writes import JOBS, jobs
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest, KeyNotFound, Set
-from ringhold.node.gateway.queries.execution.key_walk import KeyWalk
+from ringhold.node.query.execution.key_walk import KeyWalk
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from model.test_sorted_queries import keys, numbered
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index, RingholdError, Set
-from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.query.leader.local_query import LocalQueries
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from ringhold.api._internal.indexes.index_values import (
     with_directions,
     without_directions,
 )
-from ringhold.node.gateway.queries.execution.mirrored_pairs import mirrored_edge, mirrored_pair, stored_edge
+from ringhold.node.query.execution.mirrored_pairs import mirrored_edge, mirrored_pair, stored_edge
 from ringhold.node.storage.keyspace import make_pair
 
 pytestmark = pytest.mark.long

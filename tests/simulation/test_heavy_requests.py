@@ -17,11 +17,11 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryRequest, Req
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import batches
-from ringhold.node.gateway.leader import service
-from ringhold.node.gateway.routing.router import Router
+from ringhold.node.gateway import leader_service as service
 from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.replication import applier
 from ringhold.node.replication.leader_transfer import DRAINING
+from ringhold.node.router.router import Router
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine import rehearsal

@@ -83,7 +83,7 @@ async def lines_of_requests(node, round_name):
             found(node, value.encode(), "i1"),
             planned(node, value),
         ):
-            with counting_lines("/indexes/", "statemachine/", "/queries/", "/leader/") as lines:
+            with counting_lines("/indexes/", "statemachine/", "node/query/") as lines:
                 await request
             counts.append(sum(lines))
             await pass_time(0.01)

@@ -14,9 +14,9 @@ from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Confirmation, ConfirmRequest, ObserveRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import gateway
-from ringhold.node.gateway.leader import observers, recent_changes
-from ringhold.node.gateway.queries.execution import guarded_queries
+from ringhold.node.query.execution import guarded_queries
 from ringhold.node.replication import expiry
+from ringhold.node.transactions import observers, recent_changes
 from ringhold.ring.topology import FEATURE_LEVEL
 
 

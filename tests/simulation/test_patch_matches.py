@@ -18,7 +18,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
 from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.bulk.patch_matches import PatchPage
-from ringhold.node.gateway.queries.execution import key_walk
+from ringhold.node.query.execution import key_walk
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.access import Permissions, Right
 

@@ -15,7 +15,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import DuplicateValue, Incomplete
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.gateway.leader.local_query import QUERIES_AT_ONCE_MAX
+from ringhold.node.query.leader.local_query import QUERIES_AT_ONCE_MAX
 from ringhold.node.replication.applier import Applier
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.statemachine import index_rows

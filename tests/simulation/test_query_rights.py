@@ -13,8 +13,8 @@ from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.gateway.queries.execution import index_pages, visible_matches
-from ringhold.node.gateway.queries.execution.counts import PADDED_BYTES
+from ringhold.node.query.execution import index_pages, visible_matches
+from ringhold.node.query.execution.counts import PADDED_BYTES
 from ringhold.node.reading import continued_counts
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES

@@ -21,15 +21,15 @@ from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.page_routes import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.gateway.leader.local_claims import LocalClaims
-from ringhold.node.gateway.queries.execution.coverage import Coverage
-from ringhold.node.gateway.queries.execution.unique_lookup import UniqueLookups
-from ringhold.node.gateway.transactions.claims import group_of_claim
 from ringhold.node.indexes import builder, service
 from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
+from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.unique_lookup import UniqueLookups
 from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.storage.keyspace import escape
+from ringhold.node.transactions.claims import group_of_claim
+from ringhold.node.transactions.local_claims import LocalClaims
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
 

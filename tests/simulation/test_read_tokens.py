@@ -10,11 +10,11 @@ from support.virtual_time import virtual_time
 from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
-from ringhold.node.gateway.leader import observers
-from ringhold.node.gateway.transactions.requests import ranges_operation
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.statemachine import range_checks
 from ringhold.node.statemachine.levels import check_enabled
+from ringhold.node.transactions import observers
+from ringhold.node.transactions.requests import ranges_operation
 from ringhold.ring.access import Permissions, Right
 
 PREFIX = b"t/{ann}/"

@@ -15,10 +15,9 @@ from ringhold.api.client._core.retry_state import MutationRetryState
 from ringhold.api.errors import InvalidRequest, TimedOut
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
-from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.routing.router import check_anchor
 from ringhold.node.membership.formation import CreateCluster, FormationState, decide, hash_of_seeds
 from ringhold.node.own_records.topology_store import TopologyStore
+from ringhold.node.query.leader.local_query import LocalQueries
 from ringhold.node.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
@@ -35,6 +34,7 @@ from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
 from ringhold.node.replication.pending import AnchorOutOfRange, Applied
 from ringhold.node.replication.raft_storage import load_replica
 from ringhold.node.replication.replication import NodeProcess, Replication
+from ringhold.node.router.router import check_anchor
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.operations import Command

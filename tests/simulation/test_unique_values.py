@@ -18,9 +18,9 @@ from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.page_routes import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway.queries.execution import pipeline
-from ringhold.node.gateway.queries.execution.coverage import Coverage
-from ringhold.node.gateway.queries.execution.unique_values import Draft, Settling
+from ringhold.node.query.execution import pipeline
+from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.unique_values import Draft, Settling
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

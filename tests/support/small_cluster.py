@@ -19,15 +19,15 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ReadRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.gateway import Gateway, GatewayHost
-from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.peer_service import PeerService, at_once, in_task
-from ringhold.node.gateway.routing.leader_cache import LeaderCache
-from ringhold.node.gateway.routing.retries import RetryConfig
-from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, unpacked_command
+from ringhold.node.query.leader.local_query import LocalQueries
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.replication import NodeProcess, Replication
+from ringhold.node.router.leader_cache import LeaderCache
+from ringhold.node.router.peer_service import PeerService, at_once, in_task
+from ringhold.node.router.retries import RetryConfig
+from ringhold.node.router.router import Router
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.initial_replicas import stage_initial_replicas

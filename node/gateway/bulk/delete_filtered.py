@@ -21,17 +21,17 @@ from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
 from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
+from ...query.execution.key_walk import KeyWalk, walk_criteria
+from ...query.execution.pipeline_types import is_selected_key, plan_checksum
+from ...query.execution.scan_pages import scanned
+from ...query.execution.scatter_gather import Coverage
+from ...query.execution.walk_positions import WalkPosition
+from ...query.planning.criteria_planning import QueryPlan, check_criteria
+from ...query.planning.partitions import Reading
+from ...query.planning.planner import Planner
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import PageLimits
 from ...storage.keyspace import END, Bounds, bounds_from
-from ..queries.execution.coverage import Coverage
-from ..queries.execution.key_walk import KeyWalk, walk_criteria
-from ..queries.execution.pipeline_types import is_selected_key, plan_checksum
-from ..queries.execution.scan_pages import scanned
-from ..queries.execution.walk_positions import WalkPosition
-from ..queries.planning.criteria_planning import QueryPlan, check_criteria
-from ..queries.planning.partitions import Reading
-from ..queries.planning.planner import Planner
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

@@ -21,19 +21,19 @@ from ....ring.access import Permissions, Right
 from ....ring.feature_levels import SELECTION_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
+from ...query.execution.counts import can_move, counts_pages
+from ...query.execution.index_pages import page_spec
+from ...query.execution.key_walk import KeyWalk, is_walk
+from ...query.execution.pipeline import Pipeline
+from ...query.execution.pipeline_types import Asking, Selection, plan_checksum
+from ...query.execution.walk_positions import SweepPosition
+from ...query.planning.partitions import Reading
+from ...query.planning.planner import Planner
+from ...query.planning.plans import Plan
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import QuerySpec, selected_entries
 from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ...storage.keyspace import END, NOTHING
-from ..queries.execution.counts import can_move, counts_pages
-from ..queries.execution.index_pages import page_spec
-from ..queries.execution.key_walk import KeyWalk, is_walk
-from ..queries.execution.pipeline import Pipeline
-from ..queries.execution.pipeline_types import Asking, Selection, plan_checksum
-from ..queries.execution.walk_positions import SweepPosition
-from ..queries.planning.partitions import Reading
-from ..queries.planning.planner import Planner
-from ..queries.planning.plans import Plan
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

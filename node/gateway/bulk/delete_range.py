@@ -19,14 +19,14 @@ from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
 from ....ring.topology import Topology, group_of_partition
+from ...query.execution.scan_pages import check_selection, selected_keys
+from ...router.outcomes import applied_outcome
+from ...router.router import Router
 from ...statemachine.levels import owner_at
 from ...statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ...statemachine.query_spec import NO_INDEX
 from ...statemachine.records import RANGE_KEYS_MAX
 from ...storage.keyspace import Bounds
-from ..outcomes import applied_outcome
-from ..queries.execution.scan_pages import check_selection, selected_keys
-from ..routing.router import Router
 from .key_pages import stopped_by_mode
 
 PARTITIONS_PER_PAGE = 8

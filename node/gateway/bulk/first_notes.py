@@ -13,11 +13,11 @@ from ....api._internal.wire.commands import REQUEST_ID_BYTES
 from ....api.errors import Reason, error_for
 from ....ring.topology import Topology
 from ...replication.pending import Applied
+from ...router.outcomes import applied_outcome, check_answered, read_outcome
+from ...router.router import Router
 from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, OperationResult, Outcome, Verdict
 from ...statemachine.operations import NOTE, Command, encode_operation
-from ..outcomes import applied_outcome, check_answered, read_outcome
-from ..routing.router import Router
-from ..transactions.plans import group_of_key
+from ...transactions.plans import group_of_key
 
 ROUNDS_MAX = 64
 """A request whose records are changed by others so often between its read and its patch changes nothing."""

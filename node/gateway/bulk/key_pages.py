@@ -21,18 +21,18 @@ from ....api.limits import KIB, MIB, Limits
 from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
+from ...query.execution.walk_positions import SweepPosition
 from ...reading.queries import FILTERS_MAX
 from ...replication.pending import Applied
+from ...router.outcomes import applied_outcome
 from ...statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
 from ...statemachine.entry_conditions import encode_conditions
 from ...statemachine.levels import owner_at
 from ...statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
 from ...statemachine.patches import encode_filtered
 from ...statemachine.query_spec import Edges, PageLimits
-from ..mutations import refusal_of
-from ..outcomes import applied_outcome
-from ..queries.execution.walk_positions import SweepPosition
-from ..submitter import Submitter
+from ...transactions.mutations import refusal_of
+from ...transactions.submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB

@@ -24,6 +24,11 @@ from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstR
 from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology
+from ...query.planning.criteria_planning import check_criteria
+from ...query.planning.request_filters import filter_in_time
+from ...router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ...router.outcomes import applied_outcome
+from ...router.records import fill_record, header_of, unreadable
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import (
@@ -36,14 +41,9 @@ from ...statemachine.operations import (
     encode_operation,
     encode_transaction,
 )
-from ..anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
-from ..mutations import checked_ttl, refusal_of, requested_edits
-from ..outcomes import applied_outcome
-from ..queries.planning.criteria_planning import check_criteria
-from ..queries.planning.request_filters import filter_in_time
-from ..records import fill_record, header_of, unreadable
-from ..submitter import Submitter
-from ..transactions.plans import group_of_key
+from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
+from ...transactions.plans import group_of_key
+from ...transactions.submitter import Submitter
 from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
 from .first_rivals import Attempt, Candidate, Cohort, Rivals
 from .key_pages import KeyPages

@@ -25,18 +25,18 @@ from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
 from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
+from ...query.execution.key_walk import walk_criteria
+from ...query.execution.pipeline_types import is_selected_key
+from ...query.execution.scatter_gather import Coverage
+from ...query.execution.walk_positions import WalkPosition
+from ...query.planning.criteria_planning import asked_groups, check_criteria
+from ...query.planning.planner import Planner
+from ...router.outcomes import applied_outcome, read_outcome
 from ...runtime.slices import with_pauses
 from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
 from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
-from ..mutations import checked_ttl, refusal_of, requested_edits
-from ..outcomes import applied_outcome, read_outcome
-from ..queries.execution.coverage import Coverage
-from ..queries.execution.key_walk import walk_criteria
-from ..queries.execution.pipeline_types import is_selected_key
-from ..queries.execution.walk_positions import WalkPosition
-from ..queries.planning.criteria_planning import asked_groups, check_criteria
-from ..queries.planning.planner import Planner
+from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)

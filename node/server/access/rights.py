@@ -16,10 +16,10 @@ from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ....ring.access import Permissions, Right
 from ...gateway.bulk.delete_matches import affected_prefixes
-from ...gateway.queries.execution.scan_pages import RangeRequest, selected_keys
-from ...gateway.usage.service import readable_scopes
+from ...query.execution.scan_pages import RangeRequest, selected_keys
 from ...statemachine.stored_names import public_name
 from ...storage.keyspace import keys_with_prefix
+from ...usage.service import readable_scopes
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
 """Raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
@@ -101,7 +101,7 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
 
 
 def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
-    """A transaction may write keys that its user may not read. gateway/turns.py leaves those out of the ticket."""
+    """A transaction may write keys that its user may not read. transactions/turns.py leaves those out of the ticket."""
     for key in request.read_keys:
         require(permissions, Right.READ, key)
 

@@ -13,10 +13,10 @@ from opentelemetry.trace import Span, SpanKind, Tracer, set_span_in_context
 from ....api._internal.escaping import escaped
 from ....api._internal.tracing import HEADERS, PROPAGATOR, end_span, headers_of
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ...gateway.routing.journeys import stages_in
 from ...node import RunningNode
 from ...peers.exchange import RequestServer, Respond
 from ...replication.commit_stages import CommitStages
+from ...router.request_timing import stages_in
 from ..access.caller import Caller
 from ..methods import Method
 from .observer import EndedRequest, RequestObserver, first_key

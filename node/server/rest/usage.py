@@ -10,7 +10,7 @@ from ....api._internal.durations import DURATION, parse_duration
 from ....api.proto.ringhold.v1 import usage_pb2
 from ....ring.hashing import PARTITIONS_MAX
 from ....ring.topology import QUOTA_BYTES_MAX
-from ...gateway.usage.tree import DEPTH_DEFAULT, DEPTH_MAX, PREFIXES_MAX
+from ...usage.tree import DEPTH_DEFAULT, DEPTH_MAX, PREFIXES_MAX
 from ..methods import USAGE
 from . import models
 from .call import RestCall, Route

@@ -13,7 +13,7 @@ from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart, Aggregation
-from ringhold.node.gateway.queries.execution.subtotals import Progress
+from ringhold.node.query.execution.subtotals import Progress
 
 FIXED = NamedAggregation.parse({"a": {"$avg": "n:number"}, "b": {"$max": "t:datetime"}}, "g", skip_invalid=True)
 

@@ -8,7 +8,7 @@ from support.stored_keys import kind_of
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.gateway.leader.service import parse_proposed
+from ringhold.node.gateway.leader_service import parse_proposed
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.encoding import decode_outcome, decode_row
 from ringhold.node.statemachine.operations import (

@@ -15,8 +15,8 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     ListDefinitionsRequest,
     RebuildIndexRequest,
 )
-from ringhold.node.gateway.routing.failures import PEER_ERRORS
 from ringhold.node.node import RunningNode
+from ringhold.node.router.failures import PEER_ERRORS
 
 CALLS_MAX = 6
 

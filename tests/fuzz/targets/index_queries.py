@@ -22,11 +22,11 @@ from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway.queries.planning.selection_ranges import equal_values, selected_ranges
-from ringhold.node.gateway.transactions.plans import group_of_key
+from ringhold.node.query.planning.selection_ranges import equal_values, selected_ranges
 from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.operations import NOTE, Command, encode_operation
+from ringhold.node.transactions.plans import group_of_key
 
 VALUES = (b"", b"v", b"1", b"1\x00", b"-1e999", b"true", b"2026-01-31", b"\xf8", b"\xfb", b"\xff", b"\xfdv\x00")
 TYPED = tuple(map(encode_index_value, (1, 2, True, ("v",), ("v", None, 1), 1e23, date.min, date.max)))

@@ -14,7 +14,7 @@ from ringhold.api.errors import ReadOnly, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, Request
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.node.backups.last_backup import reported_points
-from ringhold.node.gateway.routing.failures import PEER_ERRORS
+from ringhold.node.router.failures import PEER_ERRORS
 from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 
 CALLS_MAX = 6

@@ -16,8 +16,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     PackedRows,
     Reply,
 )
-from ringhold.node.gateway.routing.router import answer_in, applied_in
 from ringhold.node.peers.exchange import RequestLost
+from ringhold.node.router.router import answer_in, applied_in
 
 PENDING_READS = 3
 

@@ -11,12 +11,12 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges, TransactRequest
-from ringhold.node.gateway.transactions.requests import operations_of
 from ringhold.node.statemachine import operations
 from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.operations import Command, wrap_command
 from ringhold.node.statemachine.range_checks import RangeDigest
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.transactions.requests import operations_of
 
 SHARD_KEYS = (b"{t}1", b"{t}2", b"{u}1")
 

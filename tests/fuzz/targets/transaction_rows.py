@@ -5,7 +5,6 @@ from fuzz.targets.transaction_steps import ATTEMPTS, ENTRIES, FATES, GROUP, appl
 from support.scrubbing import damage_in
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, Decision, GroupState, PreparedPart
-from ringhold.node.gateway.transactions.parts import finish_commands
 from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.operations import parse_command
 from ringhold.node.statemachine.steps import part_id
@@ -13,6 +12,7 @@ from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, prefix, state_key
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.transactions.parts import finish_commands
 
 
 def row(choices: Choices) -> tuple[bytes, bytes]:

@@ -6,12 +6,12 @@ from contextlib import AbstractContextManager, contextmanager
 from heapq import merge
 from typing import Any, TypeAlias
 
-from ringhold.node.gateway.leader.local_query import LocalQueries, NodeAnswer
-from ringhold.node.gateway.routing.retries import Attempts
-from ringhold.node.gateway.routing.router import Router
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.query.leader.local_query import LocalQueries, NodeAnswer
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
+from ringhold.node.router.retries import Attempts
+from ringhold.node.router.router import Router
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.encoding import ROW
 from ringhold.node.statemachine.operations import SET, parse_command

@@ -6,7 +6,6 @@ from dataclasses import replace
 from typing import Any
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.raft.replica import Replica
 from ringhold.node.rebalance import rebalancer, steps
@@ -16,6 +15,7 @@ from ringhold.node.rebalance.rebalancer import Rebalancer
 from ringhold.node.replication.events import ConfigurationApplied
 from ringhold.node.replication.membership_change import LedGroup, MembershipChanges
 from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.router.leader_cache import LeaderCache
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.topology import NodeState, Topology

@@ -6,10 +6,10 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from ringhold.node.gateway.queries.execution.coverage import PageQuestion
-from ringhold.node.gateway.routing.retries import Attempts
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.query.execution.scatter_gather import PageQuestion
 from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.router.retries import Attempts
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.encoding import Verdict
 

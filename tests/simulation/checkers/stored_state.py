@@ -8,7 +8,7 @@ from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_values import split_fields
 from ringhold.api._internal.values.paths import path_text
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.gateway.queries.planning.index_choice import own_path
+from ringhold.node.query.planning.index_choice import own_path
 from ringhold.node.statemachine.catalog import READY, load_copy
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share

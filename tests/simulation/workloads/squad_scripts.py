@@ -7,7 +7,7 @@ from typing import Any
 
 from ringhold import Touch
 from ringhold.api._internal.wire.read_tokens import decode_read_token
-from ringhold.node.gateway.leader import observers
+from ringhold.node.transactions import observers
 
 from ..checkers.index_ledger import group_of
 from ..world import seams

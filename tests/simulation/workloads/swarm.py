@@ -18,18 +18,19 @@ from ringhold.api.client._core import long_batch
 from ringhold.api.limits import Limits
 from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway
+from ringhold.node.gateway import leader_service as service
 from ringhold.node.gateway.bulk import key_pages
-from ringhold.node.gateway.leader import kept_views, local_query, service, sorting
-from ringhold.node.gateway.queries.execution import counts
-from ringhold.node.gateway.routing import ordered_commands, router
-from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
 from ringhold.node.peers import links
+from ringhold.node.query.execution import counts
+from ringhold.node.query.leader import kept_views, local_query, sorting
 from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.router import ordered_commands, router
 from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, live_copy, table_walk
 from ringhold.node.statemachine import journals, parts, rehearsal
+from ringhold.node.transactions import claims, coordinator, resolver, shared_claims
 
 from ..world import machines, seams
 from ..world.patches import Replace, patched

@@ -38,10 +38,10 @@ from ringhold.api.proto.ringhold.v1 import (
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
-from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.node import RunningNode
 from ringhold.node.server import methods
-from ringhold.node.server.legacy import LegacyService
+from ringhold.node.server.distributed_storage_engine import LegacyService
+from ringhold.node.watch.streams import WatchStream
 
 from .loop import Process
 from .network import Channel, Network

@@ -23,30 +23,16 @@ from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.bulk.delete_range import RangeDeletes
 from ringhold.node.gateway.bulk.first_notes import Notes
 from ringhold.node.gateway.bulk.patch_first import FirstPatches
-from ringhold.node.gateway.leader import local_claims, local_query
-from ringhold.node.gateway.leader.local_claims import LocalClaims
-from ringhold.node.gateway.leader.local_query import LocalQueries
-from ringhold.node.gateway.leader.observers import Observers
-from ringhold.node.gateway.leader.passes import Passes
-from ringhold.node.gateway.queries.execution import coverage, index_pages
-from ringhold.node.gateway.queries.execution.coverage import PageQuestion
-from ringhold.node.gateway.routing import ordered_commands
-from ringhold.node.gateway.routing.leader_cache import LeaderCache
-from ringhold.node.gateway.routing.retries import Attempts, RetryPolicy
-from ringhold.node.gateway.routing.router import Router
-from ringhold.node.gateway.transactions import attempts
-from ringhold.node.gateway.transactions.claims import Claiming
-from ringhold.node.gateway.transactions.coordinator import Coordinator
-from ringhold.node.gateway.transactions.shared_claims import SharedClaims
-from ringhold.node.gateway.transactions.validation import Validation
-from ringhold.node.gateway.watch.core import positions
-from ringhold.node.gateway.watch.core.positions import Positions
-from ringhold.node.gateway.watch.core.turns import Turns
 from ringhold.node.indexes import builder
 from ringhold.node.indexes.claim_collector import ClaimCollector
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
 from ringhold.node.peers.incarnations import Incarnations
+from ringhold.node.query.execution import index_pages, scatter_gather
+from ringhold.node.query.execution.scatter_gather import PageQuestion
+from ringhold.node.query.leader import local_query
+from ringhold.node.query.leader.local_query import LocalQueries
+from ringhold.node.query.leader.passes import Passes
 from ringhold.node.raft import log
 from ringhold.node.raft.configuration import Configuration
 from ringhold.node.raft.log import Log
@@ -74,6 +60,10 @@ from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.spread import Spread
 from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.router import ordered_commands
+from ringhold.node.router.leader_cache import LeaderCache
+from ringhold.node.router.retries import Attempts, RetryPolicy
+from ringhold.node.router.router import Router
 from ringhold.node.runtime.slices import Slice
 from ringhold.node.scrub import record_checks, scrubber
 from ringhold.node.snapshots import chunks
@@ -102,6 +92,16 @@ from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.range_deletion import delete_ranges
 from ringhold.node.storage.sequenced import SequencedEngine
+from ringhold.node.transactions import attempts, local_claims
+from ringhold.node.transactions.claims import Claiming
+from ringhold.node.transactions.coordinator import Coordinator
+from ringhold.node.transactions.local_claims import LocalClaims
+from ringhold.node.transactions.observers import Observers
+from ringhold.node.transactions.shared_claims import SharedClaims
+from ringhold.node.transactions.validation import Validation
+from ringhold.node.watch import positions
+from ringhold.node.watch.positions import Positions
+from ringhold.node.watch.watcher_turns import Turns
 from ringhold.ring.changes import complete_moves
 
 
@@ -165,7 +165,7 @@ CONFIGURATION_QUORUM = method(Configuration.quorum)
 CONFIGURATION_WITH_LEARNER = method(Configuration.with_learner)
 COORDINATOR_TAKE_OVER = method(Coordinator._take_over)
 COORDINATOR_WITH_RESULTS = method(Coordinator._with_results)
-COVERAGE_MERGE_PAGE = used_by(coverage, merge_page)
+COVERAGE_MERGE_PAGE = used_by(scatter_gather, merge_page)
 DECLARED_INDEXES_INDEX_RECORD = method(DeclaredIndexes._index_record)
 DEDUPE_TABLE_EVICT = method(DedupeTable.evict)
 DEDUPE_TABLE_FIND_OUTCOME = method(DedupeTable.find_outcome)

@@ -12,7 +12,7 @@ from ringhold import Incomplete, Match, Record
 from ringhold.api.client._core.stored_pages import stored_items
 from ringhold.api.client._core.wire import found_record
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.records import fill_record
+from ringhold.node.router.records import fill_record
 from ringhold.node.statemachine import encoding
 from ringhold.node.storage.keyspace import make_pair
 

@@ -16,15 +16,14 @@ from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, TTL_MS_MAX, Limits
 from ringhold.node import config
 from ringhold.node.gateway.bulk import delete_range, first_notes, key_pages
-from ringhold.node.gateway.leader import sorting
-from ringhold.node.gateway.usage import service, tree
-from ringhold.node.gateway.watch import streams
-from ringhold.node.gateway.watch.core import positions
+from ringhold.node.query.leader import sorting
 from ringhold.node.reading import projection, queries
 from ringhold.node.replication import lock_queues, predictions
 from ringhold.node.server import watch_call
 from ringhold.node.statemachine import branches, catalog, dedupe, history, instants, journals, parts, records, rehearsal
 from ringhold.node.statemachine.derivation import ADDED_BYTES_MAX
+from ringhold.node.usage import service, tree
+from ringhold.node.watch import positions, streams
 from ringhold.ring import access, hashing, topology
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()

@@ -16,7 +16,7 @@ from ringhold.api._internal.filters.parsing import Filter
 from ringhold.api._internal.slicing import NEEDS_MEMORY
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria, PatchMatchesRequest, QueryRequest
-from ringhold.node.gateway.leader.local_query import LARGE_QUERIES_MAX
+from ringhold.node.query.leader.local_query import LARGE_QUERIES_MAX
 from ringhold.node.statemachine import rehearsal
 
 pytestmark = pytest.mark.long

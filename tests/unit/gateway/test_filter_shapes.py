@@ -8,9 +8,9 @@ from support.planner_cases import THEMES, Cases
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
-from ringhold.node.gateway.queries.planning import index_choice, plan_cache
-from ringhold.node.gateway.queries.planning.index_choice import NO_ORDER, access_to, parse_order
-from ringhold.node.gateway.queries.planning.plan_cache import FilterShapes, ranked
+from ringhold.node.query.planning import index_choice, plan_cache
+from ringhold.node.query.planning.index_choice import NO_ORDER, access_to, parse_order
+from ringhold.node.query.planning.plan_cache import FilterShapes, ranked
 
 
 def best(shapes, candidates, wanted):

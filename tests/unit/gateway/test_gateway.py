@@ -9,8 +9,8 @@ from ringhold.api.errors import InDoubt, InvalidRequest, KeyNotFound, Overloaded
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.outcomes import applied_outcome
 from ringhold.node.replication.pending import Applied
+from ringhold.node.router.outcomes import applied_outcome
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.operations import ParsedCommand, parse_command
 from ringhold.ring.hashing import partition_of

@@ -10,9 +10,9 @@ from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.slicing import finished
-from ringhold.node.gateway.queries.planning import field_bounds, index_choice
-from ringhold.node.gateway.queries.planning.field_bounds import Scope
-from ringhold.node.gateway.queries.planning.index_choice import access_to, parse_order
+from ringhold.node.query.planning import field_bounds, index_choice
+from ringhold.node.query.planning.field_bounds import Scope
+from ringhold.node.query.planning.index_choice import access_to, parse_order
 from ringhold.node.storage.keyspace import make_pair
 
 NO_ARRAY = {"$exists": False}

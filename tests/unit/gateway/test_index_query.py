@@ -13,10 +13,10 @@ from ringhold.api.errors import DataLoss, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader import local_query
-from ringhold.node.gateway.leader.local_query import NodeAnswer
-from ringhold.node.gateway.queries.execution.coverage import SHORT_PAGES_MAX, node_limit
 from ringhold.node.peers.exchange import Respond
+from ringhold.node.query.execution.scatter_gather import SHORT_PAGES_MAX, node_limit
+from ringhold.node.query.leader import local_query
+from ringhold.node.query.leader.local_query import NodeAnswer
 from ringhold.node.statemachine.query_spec import (
     QuerySpec,
 )

@@ -15,11 +15,11 @@ from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
-from ringhold.node.gateway.leader.narrowing import narrowed
-from ringhold.node.gateway.leader.sent_branches import add_ranges
-from ringhold.node.gateway.leader.service import query_spec
-from ringhold.node.gateway.queries.planning.index_choice import parse_order
-from ringhold.node.gateway.queries.planning.index_unions import UnionSearch, branches_of, united_part
+from ringhold.node.gateway.leader_service import query_spec
+from ringhold.node.query.leader.narrowing import narrowed
+from ringhold.node.query.leader.sent_branches import add_ranges
+from ringhold.node.query.planning.index_choice import parse_order
+from ringhold.node.query.planning.index_unions import UnionSearch, branches_of, united_part
 from ringhold.node.reading import merged_ranges
 from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
 from ringhold.node.reading.filtered_queries import filtered_query

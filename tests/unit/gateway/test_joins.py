@@ -12,7 +12,7 @@ from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.legacy import LegacyService
+from ringhold.node.server.distributed_storage_engine import LegacyService
 from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"",)})

@@ -13,9 +13,9 @@ from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
-from ringhold.node.gateway.queries.planning import criteria_planning
-from ringhold.node.gateway.queries.planning.criteria_planning import NO_PREFERENCES, CriteriaPlanning
-from ringhold.node.gateway.queries.planning.plans import KnownCatalog
+from ringhold.node.query.planning import criteria_planning
+from ringhold.node.query.planning.criteria_planning import NO_PREFERENCES, CriteriaPlanning
+from ringhold.node.query.planning.plans import KnownCatalog
 from ringhold.node.statemachine.catalog import READY, entry_of
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL

@@ -14,11 +14,11 @@ from support.record_group import GROUP
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
 from ringhold.api._internal.slicing import finished
-from ringhold.node.gateway.leader import narrowing
-from ringhold.node.gateway.queries.planning import field_bounds, index_choice
-from ringhold.node.gateway.queries.planning.criteria_planning import selected_part
-from ringhold.node.gateway.queries.planning.field_bounds import Scope
-from ringhold.node.gateway.queries.planning.index_choice import access_to, parse_order
+from ringhold.node.query.leader import narrowing
+from ringhold.node.query.planning import field_bounds, index_choice
+from ringhold.node.query.planning.criteria_planning import selected_part
+from ringhold.node.query.planning.field_bounds import Scope
+from ringhold.node.query.planning.index_choice import access_to, parse_order
 from ringhold.node.reading.filtered_queries import filtered_query
 from ringhold.node.statemachine.query_spec import PageLimits, QuerySpec, RecordTest, Source
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after

@@ -11,9 +11,9 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InvalidRequest, RingholdError, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader import local_query
-from ringhold.node.gateway.leader.service import query_spec
-from ringhold.node.gateway.queries.planning import named_index_planning
+from ringhold.node.gateway.leader_service import query_spec
+from ringhold.node.query.leader import local_query
+from ringhold.node.query.planning import named_index_planning
 from ringhold.node.reading import queries
 from ringhold.node.storage.engine import ViewClosed
 

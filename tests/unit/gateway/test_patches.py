@@ -14,9 +14,9 @@ from ringhold.api._internal.indexes import time_zones
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader.service import parse_proposed
-from ringhold.node.gateway.routing import router
+from ringhold.node.gateway.leader_service import parse_proposed
 from ringhold.node.replication import predictions
+from ringhold.node.router import router
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import Command, encode_patch
 from ringhold.node.statemachine.patches import COMPUTED, encode_requested

@@ -21,9 +21,9 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.key_pages import PendingKeys
-from ringhold.node.gateway.queries.execution.coverage import Coverage
-from ringhold.node.gateway.routing.failures import to_failure
+from ringhold.node.query.execution.scatter_gather import Coverage
 from ringhold.node.reading.queries import FILTERS_MAX
+from ringhold.node.router.failures import to_failure
 from ringhold.ring.access import Permissions, Right
 
 

@@ -4,7 +4,7 @@ from random import Random
 
 from support.virtual_time import virtual_time
 
-from ringhold.node.gateway.routing.retries import RetryConfig, RetryPolicy
+from ringhold.node.router.retries import RetryConfig, RetryPolicy
 from ringhold.node.runtime.clock import LoopClock
 
 CONFIG = RetryConfig(attempt_s_max=1.0, backoff_s_min=0.01, backoff_s_max=0.25)

@@ -11,13 +11,13 @@ from support.transacting import declare, settled, states, steps_in, value
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.transactions.claims import group_of_claim
-from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX, STEP_S_MAX
-from ringhold.node.gateway.transactions.plans import CommitPlan, group_of_key
-from ringhold.node.gateway.transactions.shared_claims import SharedClaims, sharing_sets
 from ringhold.node.statemachine.operations import Command, parse_command
 from ringhold.node.statemachine.steps import GRANTS_MAX
 from ringhold.node.storage.keyspace import escape
+from ringhold.node.transactions.claims import group_of_claim
+from ringhold.node.transactions.coordinator import LARGE_COMMANDS_MAX, STEP_S_MAX
+from ringhold.node.transactions.plans import CommitPlan, group_of_key
+from ringhold.node.transactions.shared_claims import SharedClaims, sharing_sets
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader.service import parse_proposed
+from ringhold.node.gateway.leader_service import parse_proposed
 from ringhold.node.reading import queries
 from ringhold.node.replication import expiry
 from ringhold.node.statemachine.operations import Command, encode_set_keeping_ttl, needs_space

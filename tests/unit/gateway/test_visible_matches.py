@@ -14,8 +14,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api._internal.wire import page_token
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader import service
-from ringhold.node.gateway.queries.execution import visible_matches
+from ringhold.node.gateway import leader_service
+from ringhold.node.query.execution import visible_matches
 from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of
@@ -60,12 +60,12 @@ def matches_in(pages: list) -> list[kv_pb2.Match]:
 async def test_hidden_entries_change_no_page(is_mixed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not its matches, not its token, and not whether there is one. There are more of them than a node examines."""
     if is_mixed:
-        query_spec = service.query_spec
+        query_spec = leader_service.query_spec
 
         def as_old_node(request):
             return query_spec(request).with_test(key_prefixes=()).with_limits(examined_max=10_000)
 
-        monkeypatch.setattr(service, "query_spec", as_old_node)
+        monkeypatch.setattr(leader_service, "query_spec", as_old_node)
     queries = [each for each in QUERIES if each.with_records or not is_mixed]
     async with small_cluster(limits=LIMITS) as cluster:
         await cluster.store(*OWN)

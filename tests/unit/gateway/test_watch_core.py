@@ -11,7 +11,9 @@ from ringhold.api._internal.wire.watch_token import decode_watch_token
 from ringhold.api.errors import Compacted, Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ringhold.node.gateway.watch.core.positions import (
+from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.statemachine.history import StoredChange, StoredChangeKind
+from ringhold.node.watch.positions import (
     CACHED_BYTES_MAX,
     PAGE_BYTES_MAX,
     UNANSWERED_S_MAX,
@@ -19,8 +21,8 @@ from ringhold.node.gateway.watch.core.positions import (
     GroupChanges,
     Positions,
 )
-from ringhold.node.gateway.watch.core.selections import Watcher, new_watcher
-from ringhold.node.gateway.watch.core.turns import (
+from ringhold.node.watch.selections import Watcher, new_watcher
+from ringhold.node.watch.watcher_turns import (
     PROGRESS_INTERVAL_S,
     AwaitChanges,
     ReportProgress,
@@ -28,8 +30,6 @@ from ringhold.node.gateway.watch.core.turns import (
     StartWatchers,
     Turns,
 )
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.history import StoredChange, StoredChangeKind
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import group_of_partition
 

@@ -17,10 +17,10 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
-from ringhold.node.gateway.leader import local_history
-from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.statemachine import history
 from ringhold.node.storage.keyspace import Kind, history_key
+from ringhold.node.watch import local_history
+from ringhold.node.watch.streams import WatchStream
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

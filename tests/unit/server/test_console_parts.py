@@ -21,7 +21,6 @@ from ringhold.api._internal.slicing import finished, per_slice
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.health_advice import HEALTH_ADVICE
-from ringhold.node.gateway.usage.service import unfinished_error
 from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
 from ringhold.node.server.console.front import ConsoleFront
 from ringhold.node.server.console.pages.activity import stage_spans
@@ -32,6 +31,7 @@ from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
 from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key, typed_value
 from ringhold.node.server.http_connections import serving_http
+from ringhold.node.usage.service import unfinished_error
 from ringhold.ring.access import (
     ACCESS_BYTES_MAX,
     ENDED_SESSIONS_MAX,

@@ -12,9 +12,9 @@ from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.gateway.watch.core.selections import Selection
 from ringhold.node.server import watch_call
 from ringhold.node.server.methods import KV, METHODS
+from ringhold.node.watch.selections import Selection
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)

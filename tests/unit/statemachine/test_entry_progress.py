@@ -8,7 +8,6 @@ from support.rows import DictEngine, command_of
 
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.gateway.mutations import refusal_of
 from ringhold.node.statemachine import history
 from ringhold.node.statemachine.contract import initial_state, load_state
 from ringhold.node.statemachine.operations import (
@@ -28,6 +27,7 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.transactions.mutations import refusal_of
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 VALUES = st.sampled_from([b"1", b"text" * 20])

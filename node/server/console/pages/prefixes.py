@@ -10,7 +10,7 @@ from typing import Final
 
 from .....api.errors import RingholdError, Unsupported
 from .....api.proto.ringhold.v1 import usage_pb2
-from ....gateway.usage.tree import SEPARATORS_DEFAULT
+from ....usage.tree import SEPARATORS_DEFAULT
 from ..visit import PageRoute, RenderedPage, Visit, page
 
 CHILDREN_MAX = 40

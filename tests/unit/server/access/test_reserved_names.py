@@ -12,9 +12,9 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.query.leader.local_query import LocalQueries
 from ringhold.node.server.access import reserved_names
-from ringhold.node.server.legacy import LegacyService
+from ringhold.node.server.distributed_storage_engine import LegacyService
 from ringhold.node.server.methods import KV, LEGACY, METHODS
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 

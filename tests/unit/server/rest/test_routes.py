@@ -14,7 +14,7 @@ from ringhold.api._internal.documents.json_forms import token_text
 from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.queries.execution import counts
+from ringhold.node.query.execution import counts
 
 
 @pytest.fixture

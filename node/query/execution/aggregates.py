@@ -1,0 +1,76 @@
+"""Answers Aggregate: asks all leaders to add up their next records, and returns their parts. The caller merges those.
+
+Carrying the groups in the token would spare clients the merge, but admission would treat it as a large request and make
+other queries wait.
+"""
+
+from functools import partial
+
+from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
+from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.wire import page_token
+from ....api._internal.wire.positions import token_of
+from ....api.errors import Reason
+from ....api.limits import KIB, Limits, too_large
+from ....api.proto.ringhold.v1 import queries_pb2
+from ....ring.access import Permissions
+from ....ring.feature_levels import VALUES_LEVEL
+from ....ring.topology import Topology
+from ...statemachine.levels import check_notation_enabled, not_enabled
+from ...statemachine.query_spec import AggregateSpec
+from ..planning.criteria_planning import QueryPlan, check_criteria
+from ..planning.partitions import Reading
+from ..planning.planner import Planner
+from .pipeline import Pipeline
+from .subtotals import Progress, next_subtotals
+
+AGGREGATION_BYTES_MAX = 32 * KIB
+"""More than the most fields have. It bounds what the cache of aggregations keeps."""
+
+
+def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limits) -> None:
+    """Refuses a list that is too long, without looping over it."""
+    check_sizes(len(request.aggregation.group_by), len(request.aggregation.measures))
+
+
+class Aggregates:
+    def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
+        self._coverage = pipeline.coverage
+        self._planner = planner
+        self._routes = pipeline.routes
+
+    async def page(
+        self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.AggregateResponse:
+        """Raises RECORD_NOT_AGGREGATABLE, and as `Planner.run_criteria` and `Coverage.gather`."""
+        limits = self._coverage.limits
+        criteria = request.criteria
+        check_criteria(criteria, topology, limits)
+        check_aggregation_lists(request, limits)
+        if (size := request.aggregation.ByteSize()) > AGGREGATION_BYTES_MAX:
+            raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
+        encoded = request.aggregation.SerializeToString()
+        aggregation = decode_aggregation(encoded)
+        check_notation_enabled(aggregation, topology.feature_level)
+        if aggregation.refuse_if is not None and topology.feature_level < VALUES_LEVEL:
+            raise not_enabled(VALUES_LEVEL, topology.feature_level)
+        wanted = parse_filter(criteria.filter or "{}")
+        identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
+        checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
+        progress = Progress()
+        if request.page_token:
+            progress = Progress.decode(request.page_token, checksum, limits)
+        aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
+        answer = partial(self._answer, aggregate, progress, checksum, deadline)
+        return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
+
+    async def _answer(
+        self, aggregate: AggregateSpec, progress: Progress, checksum: bytes, deadline: float, planned: QueryPlan
+    ) -> queries_pb2.AggregateResponse:
+        found = await next_subtotals(self._coverage, planned.plan, aggregate, progress, Reading(), deadline)
+        self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
+        return queries_pb2.AggregateResponse(
+            parts=found.parts,
+            next_page_token=token_of(found.progress, checksum),
+            examined=0 if planned.hides_keys else found.gathered.examined,
+        )

@@ -1,0 +1,152 @@
+"""Joins the concurrent equalities that arrive at a gateway, so that callers without Ringhold's client gain too.
+
+Each has passed the admission, the rights and the rate limit by itself. See docs/internals/query-execution.md.
+
+Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
+`find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string,
+an integer or a UUID. The index must not be unique or partial, and may convert its first field only for a `query` for
+numbers or UUIDs. Only calls of one user with the same readable prefixes are coalesced, and a `query` only if the user
+may read all keys. Clients leave the coalescing to the gateway if the user has a rate limit or may not read all keys.
+
+Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
+cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/joining.py has the timing.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from typing import Any, TypeAlias
+
+from ....api._internal.filters.conditions import Compare, OneOf
+from ....api._internal.wire.joined_pages import Member, joined_request, member_of
+from ....api._internal.wire.joining import Party, Shape, observe
+from ....api._internal.wire.merge import matches_in
+from ....api._internal.wire.stored_rows import STORED_FORMAT
+from ....api.errors import TRANSIENT_ERRORS, RingholdError
+from ....api.limits import Limits
+from ....ring.access import Permissions, Right
+from ....ring.feature_levels import SELECTION_LEVEL
+from ...runtime.clock import Clock
+from ...runtime.event_loop import next_iteration
+from .pipeline_types import Asking, Selection
+
+Answer: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
+
+
+def may_be_joined(selection: Selection, asking: Asking) -> bool:
+    """Not if one leader can answer, or the index must fit the value. Only its claim finds a unique value (P19)."""
+    plan, definition = selection.plan, selection.plan.definition
+    if definition is not None and (definition.unique or definition.filter is not None):
+        return False
+    if definition is not None and definition.fields[0].conversion is not None and _may_share_entries(selection):
+        return False
+    if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
+        return False
+    is_enabled = asking.topology.feature_level >= SELECTION_LEVEL
+    is_allowed = asking.sees_all or selection.criteria_prefix is None
+    return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
+
+
+def _may_share_entries(selection: Selection) -> bool:
+    """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
+    wanted = selection.plan.spec.test.filter
+    is_find = selection.criteria_prefix is None
+    if is_find or wanted is None or not isinstance(wanted.root, Compare | OneOf):
+        return True
+    operands = wanted.root.operands if isinstance(wanted.root, OneOf) else (wanted.root.operand,)
+    return any(isinstance(each.value, str) for each in operands)
+
+
+class Joins:
+    """`joined` counts the requests that have got their answers from a joined one."""
+
+    def __init__(self, *, limits: Limits, clock: Clock) -> None:
+        self.joined = 0
+        self._limits = limits
+        self._clock = clock
+        self._shapes: dict[Hashable, Shape] = {}
+
+    async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
+        """Returns and raises as `answer`, which serves GetByIndex or Query."""
+        member = member_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
+        if member is None:
+            response = await answer(request, deadline, user)
+        else:
+            response = await self._page_of(member, lambda asked: answer(asked, deadline, user), deadline)
+        if not response.offers_shares:  # such as a user with a rate limit, for which each request must count
+            response.ClearField("join_offer")
+        return response
+
+    async def _page_of(self, member: Member, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
+        shape = self._shapes.get(member.shape)
+        if shape is None or shape.owes:
+            return await self._alone(member, ask)
+        woken = asyncio.Event()
+        member.wake = woken.set
+        timeout_s = deadline - self._clock.now()
+        if shape.try_join(member, timeout_s):
+            await _wait(woken, shape.patience_s(timeout_s))
+        else:
+            is_busy, party = shape.is_busy, shape.new_party(member, timeout_s)
+            try:
+                if is_busy:
+                    await next_iteration()
+                if party.should_collect:
+                    woken.clear()
+                    await _wait(woken, party.collecting_s())
+                if len(members := party.close()) == 1:
+                    return await self._alone(member, ask)
+                await self._ask_for(party, members, ask)
+            finally:
+                party.end()
+        if member.refusal is not None:
+            raise member.refusal
+        if member.answer is None:
+            try:
+                return await self._alone(member, ask)
+            except TRANSIENT_ERRORS:
+                if member.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+                    raise
+        self.joined += 1
+        return _filled(member, *member.answer)
+
+    async def _alone(self, member: Member, ask: Callable[[Any], Awaitable[Any]]) -> Any:
+        response = await ask(member.request)
+        if response.join_offer or member.shape in self._shapes:  # a unique lookup has nothing to teach
+            observe(self._shapes, member, response, _items_in(member, response))
+        return response
+
+    async def _ask_for(self, party: Party, members: Sequence[Member], ask: Callable[[Any], Awaitable[Any]]) -> None:
+        try:
+            response = await ask(joined_request(members, self._limits.page_items_max))
+        except RingholdError as error:
+            party.fail(error)
+            if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
+                raise
+        else:
+            party.accept(response, _items_in(members[0], response))
+
+
+async def _wait(woken: asyncio.Event, seconds: float) -> None:
+    timer = asyncio.get_running_loop().call_later(seconds, woken.set)
+    try:
+        await woken.wait()
+    finally:
+        timer.cancel()
+
+
+def _items_in(member: Member, response: Any) -> Sequence[Any]:
+    if member.request.stored_format:
+        return matches_in(response.stored)
+    messages: Sequence[Any] = response.records if member.field else response.matches
+    return messages
+
+
+def _filled(member: Member, response: Any, items: Sequence[Any]) -> Any:
+    if not member.request.stored_format:
+        (response.records if member.field else response.matches).extend(items)
+        return response
+    stored = response.stored
+    stored.format = STORED_FORMAT
+    stored.pairs.extend([pair for pair, _ in items])
+    stored.rows.extend([row for _, row in items if row])
+    return response

@@ -1,0 +1,245 @@
+"""Counts the matches of a selection, so that each record that matches throughout counts exactly once.
+
+A count needs no order. It covers one partition after the other, so that nodes return numbers instead of keys. Its page
+token has the next group (4 bytes), and the last pair that was counted there, if there is one.
+
+That suffices unless a page ends within a partition whose records can move in the index. Then the token has a `Begun`,
+and holds the partition's numbers back until it is known that none has moved. See docs/internals/query-execution.md.
+
+A scan with a filter reads every record, so it runs as an aggregate without measures, in all partitions at once.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import starmap
+from typing import Annotated, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from ....api._internal.aggregates.aggregations import Aggregation
+from ....api._internal.wire import page_token
+from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
+from ....api._internal.wire.page_token import GROUP_BYTES
+from ....api._internal.wire.positions import Natural, position_in, token_of
+from ....api.limits import KIB
+from ....ring.feature_levels import SCAN_COUNTS_LEVEL, WALKS_LEVEL
+from ....ring.topology import Topology
+from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
+from ...reading.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
+from ...router.records import incomplete_error
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
+from ...storage.keyspace import bounds_after
+from ..leader.local_query import max_behind_ms
+from .pipeline_types import Asking, Found, Selection
+from .scatter_gather import Coverage, GatheredPage
+from .subtotals import Progress, next_subtotals
+from .visible_matches import skipping_until
+
+WITHHELD_BYTES_MAX = 16 * KIB
+"""A token must fit into a URL. With more values, a partition is counted in the order of keys, which holds none back."""
+
+PADDED_BYTES = 8 * KIB
+"""An encrypted token is filled up to this size, or its length would tell that of a hidden pair."""
+
+BEGINNINGS_MAX = 3
+"""Then a partition is counted in the order of keys. Under writes the first is in vain, because it keeps no view."""
+
+Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
+
+
+class Begun(msgspec.Struct, array_like=True, frozen=True):
+    """The position within a group (reading/continued_counts.py), and the numbers that no page has had yet."""
+
+    group: Natural
+    mark: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)] = BY_INDEX
+    last: bytes = b""
+    pairs: Number = 0
+    values: Annotated[dict[bytes, Number], msgspec.Meta(max_length=KIB)] = {}
+    rebuilds: Natural = 0
+    """Of the plan: the successor of an index may have other entries."""
+    beginnings: Number = 0
+    is_large: bool = False
+    """The group has filled a page alone."""
+    indexes: Annotated[Sequence[tuple[str, Number, Number]], msgspec.Meta(max_length=KIB)] = ()
+    padding: bytes = b""
+
+
+def can_move(spec: QuerySpec) -> bool:
+    """Whether a write can change the place of a record among the matches."""
+    return spec.source.before_keys is None
+
+
+def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
+    """Whether a count that ends within a group needs a `Begun`. Below the level, not all nodes would understand it."""
+    return can_move(spec) and topology.feature_level >= WALKS_LEVEL
+
+
+def counts_pages(selection: Selection, topology: Topology, token: bytes, checksum: bytes) -> bool:
+    """Whether a count that release 0.3.0 makes of pages of matches does so. Else its tokens have the `checksum`."""
+    if token:
+        return not page_token.belongs_to(token, checksum)
+    return not must_be_continued(selection.plan.spec, topology)
+
+
+def is_aggregated(spec: QuerySpec, topology: Topology, token: bytes, checksum: bytes) -> bool:
+    """Whether a count uses `aggregated_count`. One that has begun continues in the same way."""
+    if spec.source.index or spec.test.filter is None:
+        return False
+    if token:
+        return _is_begun(page_token.decode_position(token, checksum))
+    return topology.feature_level >= SCAN_COUNTS_LEVEL
+
+
+async def aggregated_count(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Counts the next records of every node. Raises InvalidRequest, Unsupported, and as `Coverage.gather`."""
+    if asking.topology.feature_level < SCAN_COUNTS_LEVEL:  # an earlier leader would count outside of the key range
+        raise not_enabled(SCAN_COUNTS_LEVEL, asking.topology.feature_level)
+    progress = Progress.decode(token, checksum, coverage.limits) if token else Progress()
+    aggregate = AggregateSpec(Aggregation((), ()), selection.key_prefix, spec.test.hash_tag, progress.after)
+    found = await next_subtotals(coverage, selection.plan, aggregate, progress, asking.reading, asking.deadline)
+    return Found(
+        examined=found.gathered.examined,
+        gathered=found.gathered,
+        count=sum([group.count for part in found.parts for group in part.groups]),
+        count_token=token_of(found.progress, checksum),
+    )
+
+
+async def count_page(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Count in the next partitions, or in a part of the next one. Raises InvalidRequest, and as `Coverage.gather`."""
+    groups, after = selection.plan.groups, b""
+    if token:
+        position = page_token.decode_position(token, checksum)
+        if (spec.source.index or spec.source.all_indexes) and _is_begun(position):
+            return await _continued(coverage, selection, spec, asking, position_in(token, checksum, Begun), checksum)
+        groups, after = decode_count_position(position, groups)
+    until = b""
+    if after:
+        spec = spec.with_source(bounds=bounds_after(spec.source.bounds, after, descending=False))
+    asked = groups[:1] if after else groups  # the narrowed bounds hold only for this group
+    gathered = await coverage.gather(asked, spec, asking.reading, asking.deadline)
+    # The token can name only one position, so the page ends in the first group that was not counted completely.
+    missing = set(gathered.missing)
+    counts: list[GroupCount] = []
+    for group in asked:
+        count = GroupCount(group, 0) if group in missing else gathered.counts.get(group)
+        if count is None or (counts and counts[-1].last):
+            break
+        counts.append(count)
+    if not counts:  # only an invalid answer of a node has no count for its groups
+        raise incomplete_error(asked[:1])
+    end = counts[-1]
+    may_be_hidden = len(spec.test.key_prefixes) > 1  # the last pair; only a `Begun` is padded
+    if not end.last:
+        token = _token_at(groups[len(counts) :], checksum)
+    elif end.mark and not after and (may_be_hidden or must_be_continued(spec, asking.topology)):
+        token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
+    else:
+        until = end.last
+        token = page_token.encode(page_token.count_position(end.group, until), checksum)
+    gathered.missing = [count.group for count in counts if count.group in missing]
+    found = Found(examined=gathered.examined, gathered=gathered, count_token=token)
+    found.count, found.values, found.indexes = _sums(counts)
+    found.is_inexact = can_move(selection.plan.spec) and bool(after or until)
+    return found
+
+
+async def visible_count(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Joins the pages of a count, whose number would show how many entries are hidden. See visible_matches.py."""
+    stop_at = skipping_until(coverage.router.clock, asking.deadline)
+    whole = GatheredPage(asking.reading.is_stale)
+    total = 0
+    has_inexact = False
+    values: Counter[bytes] = Counter()
+    while True:
+        found = await count_page(coverage, selection, spec, asking, token, checksum)
+        assert found.gathered is not None
+        whole.behind_ms = max_behind_ms((whole.behind_ms, found.gathered.behind_ms))
+        total, token = total + found.count, found.count_token
+        values.update(found.values)
+        has_inexact |= found.is_inexact
+        whole.missing += found.gathered.missing
+        if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or coverage.router.clock.now() >= stop_at:
+            break
+    if token and _is_begun(page_token.decode_position(token, checksum)):
+        begun = position_in(token, checksum, Begun)
+        token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
+    return Found(gathered=whole, count=total, values=values, count_token=token, is_inexact=has_inexact)
+
+
+def _is_begun(position: bytes) -> bool:
+    """The number of a group begins with a zero, and no array does."""
+    return position[0] != 0
+
+
+async def _continued(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, begun: Begun, checksum: bytes
+) -> Found:
+    group, groups = begun.group, selection.plan.groups
+    if group not in groups:
+        raise page_token.damaged_token()
+    later = groups[groups.index(group) + 1 :]
+    is_by_index = begun.mark.startswith(BY_INDEX)
+    if is_by_index and begun.rebuilds != selection.plan.rebuilds:
+        begun = Begun(group, beginnings=begun.beginnings)
+    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.key_prefix))
+    gathered = await coverage.gather([group], spec, asking.reading, asking.deadline)
+    found = Found(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
+    if gathered.missing:
+        return found
+    if (count := gathered.counts.get(group)) is None or not count.mark:  # an invalid answer of a node
+        raise incomplete_error([group])
+    beginnings = begun.beginnings + 1
+    if is_by_index and have_same_records(begun.mark, count.mark):
+        held = GroupCount(group, begun.pairs, b"", list(starmap(IndexCount, begun.indexes)), list(begun.values.items()))
+        pairs, values, indexes = _sums([count, held])
+        count, beginnings = count._replace(pairs=pairs, values=list(values.items()), indexes=indexes), begun.beginnings
+    if is_by_index and count.last:
+        found.count_token = token_of(_holding(count, selection, beginnings=beginnings, is_large=True), checksum)
+        return found
+    found.count, found.values, found.indexes = _sums([count])
+    if count.last:
+        found.count_token = token_of(Begun(group, count.mark, count.last), checksum)
+    elif later and begun.is_large:  # the next is as large, so the other nodes would count in vain
+        found.count_token = token_of(Begun(later[0]), checksum)
+    return found
+
+
+def _holding(count: GroupCount, selection: Selection, *, beginnings: int, is_large: bool) -> Begun:
+    """The position after a count in the order of the index, which has the numbers from the group's beginning on."""
+    size = sum([len(value) + MATCH_OVERHEAD_BYTES for value, _ in count.values])
+    size += sum([len(each.name.encode()) + MATCH_OVERHEAD_BYTES for each in count.indexes])
+    if beginnings > BEGINNINGS_MAX or size > WITHHELD_BYTES_MAX:
+        return Begun(count.group, BY_SORTING)
+    values, rebuilds = dict(count.values), selection.plan.rebuilds
+    return Begun(
+        count.group, count.mark, count.last, count.pairs, values, rebuilds, beginnings, is_large, count.indexes
+    )
+
+
+def _sums(counts: Sequence[GroupCount]) -> tuple[int, Counter[bytes], list[IndexCount]]:
+    values: Counter[bytes] = Counter()
+    for each in counts:
+        if each.values:
+            values.update(dict(each.values))
+    return sum([each.pairs for each in counts]), values, sum_indexes([it for each in counts for it in each.indexes])
+
+
+def _token_at(left: Sequence[int], checksum: bytes) -> bytes:
+    return page_token.encode(page_token.count_position(left[0], b""), checksum) if left else b""
+
+
+def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:
+    """Return the groups that are left, and the last key that was counted in the first one. Raises InvalidRequest."""
+    group = int.from_bytes(position[:GROUP_BYTES], "big")
+    if len(position) < GROUP_BYTES or group not in groups:
+        raise page_token.damaged_token()
+    return groups[groups.index(group) :], position[GROUP_BYTES:]

@@ -1,0 +1,59 @@
+"""Lists the index entries that a count would count, for a client that must test their records or keys itself."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from ....api._internal.wire import page_token
+from ...reading.continued_counts import BY_SCANNING, BY_SORTING
+from ...router.records import incomplete_error
+from ...statemachine.query_spec import WHOLE_PAIR, CountProgress
+from .pipeline_types import Asking, Selection
+from .scatter_gather import Coverage
+from .visible_matches import skipping_until
+from .walk_positions import WalkPosition
+
+
+async def next_entries(
+    coverage: Coverage, selection: Selection, asking: Asking, start: WalkPosition | None
+) -> tuple[list[bytes], WalkPosition | None]:
+    """As `KeyWalk.next_keys`, but with a pair for each entry. It asks as many partitions as fit in a page."""
+    clock, groups = coverage.router.clock, len(selection.plan.groups)
+    stop_at = skipping_until(clock, asking.deadline)
+    position = start or WalkPosition(0, groups)
+    while True:
+        pairs, position = await _step(coverage, selection, asking, position)
+        if position.done >= groups:
+            return pairs, None
+        if pairs or clock.now() >= stop_at:
+            return pairs, position
+
+
+async def _step(
+    coverage: Coverage, selection: Selection, asking: Asking, position: WalkPosition
+) -> tuple[list[bytes], WalkPosition]:
+    plan = selection.plan
+    if not (groups := plan.groups[position.done : position.done + position.span]):
+        raise page_token.damaged_token()
+    if len(groups) == 1:
+        return await _in_key_order(coverage, selection, asking, groups, position)
+    limit = coverage.limits.page_examined_max
+    spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
+    page = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).merge(spec, groups)
+    if page.more:
+        return [], replace(position, span=len(groups) // 2)
+    return [pair for pair, _ in page.matches], position.after_groups()
+
+
+async def _in_key_order(
+    coverage: Coverage, selection: Selection, asking: Asking, groups: Sequence[int], position: WalkPosition
+) -> tuple[list[bytes], WalkPosition]:
+    progress = CountProgress(BY_SCANNING if position.must_scan else BY_SORTING, position.last_key, selection.key_prefix)
+    spec = selection.plan.spec.with_result(count_only=True, counted_fields=WHOLE_PAIR, progress=progress)
+    count = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).counts.get(groups[0])
+    if count is None or not count.mark:  # an invalid answer of a node
+        raise incomplete_error(groups)
+    pairs = [pair for pair, _ in count.values]
+    if not count.last:
+        return pairs, position.after_groups()
+    return pairs, replace(position, last_key=count.last, must_scan=count.mark == BY_SCANNING)

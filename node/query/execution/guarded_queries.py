@@ -1,0 +1,384 @@
+"""Answers a Query that wants a read token, with which a transaction makes sure that its result still holds (P16).
+
+The gateway reads all records in the ranges of the plan, and tests and sorts them itself. So the result is
+a function of just the keys and versions in the digest, whatever the plan is and whenever each was read. See
+docs/internals/transactions.md.
+
+Index entries of other shards or prefixes are skipped, but count toward the limit. If there are more than a few, the
+gateway also tries the range of the query's keys, and uses the smaller source.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from itertools import groupby
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ....api._internal.filters.parsing import Filter
+from ....api._internal.slicing import Sliced
+from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
+from ....api._internal.wire.positions import Cursor
+from ....api._internal.wire.read_tokens import (
+    EXAMINED_BYTES_MAX,
+    EXAMINED_MAX,
+    TOKEN_BYTES_MAX,
+    encode_read_token,
+    examines_too_much,
+    is_in_scope,
+    key_of_query,
+    stripe_of,
+    tag_of_shard,
+)
+from ....api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
+from ....api.errors import InvalidRequest, Reason
+from ....api.limits import KIB, Limits
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions
+from ....ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, READ_TOKENS_LEVEL
+from ....ring.topology import Topology
+from ...reading.queries import RANGES_MAX, projected
+from ...router.records import fill_record, is_stale
+from ...router.response_memory import Gathering, GatheringRoom
+from ...runtime.event_loop import next_idle_slice
+from ...runtime.slices import ITEM_WORK, with_pauses
+from ...statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
+from ...statemachine.range_checks import PartitionDigests
+from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
+from ...transactions.turns import Turns
+from ..leader.absent_fields import AbsentFields
+from ..leader.sorting import sorted_query
+from ..planning.criteria_planning import Preferences, QueryPlan
+from ..planning.index_choice import Order, is_sorted_by, parse_order
+from ..planning.partitions import Reading
+from ..planning.planner import Planner
+from ..planning.request_filters import filter_in_time
+from ..planning.selection_ranges import check_paths, invalid
+from ..planning.sort_planning import PlannedSort
+from .query_pages import check_query_lists, sort_options
+from .responses import fill_messages
+from .scatter_gather import Coverage
+from .sort_warnings import field_warnings
+
+FIRST_PAGE_MATCHES = 16
+PAGE_MATCHES_MAX = 1_000
+"""A query with a limit begins with a small page, because it may end there."""
+
+SKIPPED_FEW = 32
+"""With more entries of other shards in the ranges of an index, the keys of the shard may be the smaller source."""
+
+EDGES_BYTES_MAX = TOKEN_BYTES_MAX // 2
+"""The rest of a token is for its prefixes, and for the pair at which the query has ended."""
+
+EXAMINED_KEYS_BYTES_MAX = 64 * KIB
+"""Limits `QueryResponse.examined_keys`."""
+
+UNWRITTEN_ROW = ROW.ljust(ROW_HEAD_BYTES, b"\x00") + NO_INDEXES
+"""What precedes the value of a write that the transaction has not committed."""
+
+REFUSED_FIELDS = frozenset({"page_token", "offset", "stored_format", "start_at", "reversed", "walk", "shares"})
+
+
+class Asked(Struct, frozen=True):
+    """One request, and what follows from it alone. `own_writes` has None for a key that is deleted."""
+
+    request: queries_pb2.QueryRequest
+    tag: bytes
+    order: Order
+    own_writes: dict[bytes, bytes | None]
+    deadline: float
+    topology: Topology
+
+
+class Examination:
+    """Reads the pairs in a `source`, until it has `limit` matches. `matches` have keys for their pairs."""
+
+    def __init__(self, *, asked: Asked, wanted: Filter, source: Source, limit: int) -> None:
+        self.source = source
+        self.matches: list[Match] = []
+        self.examined = len(source.ranges) or 1
+        self.examined_bytes = 0
+        self.skipped = 0
+        self._asked = asked
+        self._filter = wanted
+        self._limit = limit
+        self._seen: list[tuple[bytes, bytes, bytes]] = []
+        """Each key with its pair and the head of its row."""
+        self._tested: set[bytes] = set(asked.own_writes)
+        self._ended_at: bytes | None = None
+
+    @property
+    def share(self) -> float:
+        """Of what the queries of a transaction may examine together."""
+        return max(self.examined / EXAMINED_MAX, self.examined_bytes / EXAMINED_BYTES_MAX)
+
+    async def run(self, coverage: Coverage, groups: Sequence[int], gathering: Gathering, share_max: float) -> bool:
+        """Returns False if the source has too much. Raises as `Coverage.gather`."""
+        source, asked = self.source, self._asked
+        # Across shards, leaders read ahead in every partition, so their count would not tell what they have skipped.
+        leader_skips = bool(source.index and asked.tag)
+        test = RecordTest((asked.request.criteria.prefix,), asked.tag) if leader_skips else RecordTest()
+        count = min(max(FIRST_PAGE_MATCHES, self._limit) if self._limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
+        while True:
+            left = max(1, int(share_max * EXAMINED_MAX) + 1 - self.examined)
+            limits = PageLimits(min(count, left), coverage.limits.page_bytes_max, examined_max=left)
+            spec = QuerySpec(source, limits, test, Output(with_records=True))
+            gathered = await coverage.gather(groups, spec, Reading(), asked.deadline)
+            page = gathered.merge(spec, groups)
+            gathering.add(response_bytes(page.matches))
+            if leader_skips:  # the entries of other shards, and the few that were read beyond the page
+                self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
+                self.examined += skipped
+            timeout_s = asked.deadline - coverage.router.clock.now()
+            await filter_in_time(self._examine(page.matches), timeout_s, next_idle_slice)
+            if self.share > share_max:
+                return False
+            if self._ended_at is not None or not page.more or page.resume is None:
+                return True
+            source = replace(source, bounds=bounds_after(source.bounds, page.resume, descending=source.descending))
+            count = min(4 * count, PAGE_MATCHES_MAX)
+
+    def _examine(self, page: Sequence[Match]) -> Sliced[None]:
+        prefix, tag = self._asked.request.criteria.prefix, self._asked.tag
+        for pair, row in page:
+            yield ITEM_WORK
+            self.examined += 1
+            self.examined_bytes += len(pair) + len(row)
+            key = pair.partition(END)[2] if self.source.index else pair
+            if not is_in_scope(key, prefix, tag):
+                self.skipped += 1
+                continue
+            self._seen.append((key, pair, row[:ROW_HEAD_BYTES]))
+            if key in self._tested:  # a record has the place of its first entry
+                continue
+            self._tested.add(key)
+            if self._filter.is_empty or (yield from self._filter.matches_sliced(value_in_row(row), key)):
+                self.matches.append((key, row))
+                if len(self.matches) == self._limit:
+                    self._ended_at = pair
+                    return
+
+    def first_keys(self) -> list[bytes]:
+        keys = [key for key, _, _ in self._seen[:TRANSACTION_READS_MAX]]
+        return keys[: EXAMINED_KEYS_BYTES_MAX // max(map(len, keys), default=1)]
+
+    def read_ranges(self, planned: QueryPlan) -> Sliced[kv_pb2.ReadRanges]:
+        source = self.source
+        read = kv_pb2.ReadRanges(
+            prefix=self._asked.request.criteria.prefix,
+            hash_tag=self._asked.tag,
+            examined=self.examined,
+            examined_bytes=self.examined_bytes,
+        )
+        if source.index:
+            assert planned.plan.definition is not None, "only a plan with one index has its ranges examined"
+            read.index, read.index_prefix = source.index, planned.plan.definition.prefix
+            read.index_id = source.declared[source.index]
+        bounds = source.bounds
+        if (last := self._ended_at) is not None:
+            bounds = Bounds(last, bounds.end) if source.descending else Bounds(bounds.start, last + b"\x00")
+        ranges = replace(source, bounds=bounds, descending=False).ranges_in_order() if source.ranges else [bounds]
+        read.edges.extend(edge for each in ranges for edge in each)
+        digest = PartitionDigests(self._asked.topology.partitions)
+        for key, pair, head in self._seen[::-1] if source.descending else self._seen:
+            yield ITEM_WORK
+            digest.add(key, pair, head)
+        read.digest = digest.value()
+        return read
+
+
+class GuardedQueries:
+    """Serves the requests of `Queries/Query` that have `with_read_token`, at one gateway."""
+
+    def __init__(self, *, coverage: Coverage, planner: Planner, turns: Turns) -> None:
+        self._coverage = coverage
+        self._planner = planner
+        self._turns = turns
+        self._room = GatheringRoom(coverage.limits.gathered_bytes_max // 4)
+        """For the matches, which are kept from page to page."""
+
+    async def answer(
+        self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.QueryResponse:
+        """Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and `Coverage.gather`."""
+        tag = tag_of_shard(request.criteria)
+        needed_level = READ_TOKENS_LEVEL if tag else CROSS_SHARD_QUERIES_LEVEL
+        if topology.feature_level < needed_level:
+            raise not_enabled(needed_level, topology.feature_level)
+        check_guarded(request, self._coverage.limits)
+        criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
+        criteria.MergeFrom(request.criteria)
+        own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
+        asked = Asked(request, tag, order, own_writes, deadline, topology)
+        self._coverage.limits.check_key(turn_key := key_of_query(criteria))
+        preferences = Preferences(order, sort=sort_options(request, Cursor()))
+        async with self._room.enter() as gathering:
+            answer = partial(self._answer, asked, gathering)
+            response = await self._planner.run_criteria(
+                criteria, topology, deadline, user, answer, preferences=preferences
+            )
+        response.last_ticket = self._turns.last_ticket(turn_key)
+        if not tag:  # another transaction may have the turn for the whole prefix
+            response.last_ticket = max(response.last_ticket, self._turns.last_writer(stripe_of(turn_key)))
+        return response
+
+    async def _answer(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> queries_pb2.QueryResponse:
+        request = asked.request
+        examination, is_in_order = await self._examined(asked, gathering, planned)
+        read = await with_pauses(examination.read_ranges(planned))
+        response = queries_pb2.QueryResponse(
+            read_token=encode_read_token(read), examined=examination.examined, topology_epoch=asked.topology.epoch
+        )
+        response.examined_keys.extend(examination.first_keys())
+        if request.explain:
+            response.explanation.SetInParent()
+            response.explanation.index = planned.plan.index_name if read.index else ""
+        steps = results_of(asked, planned, examination.matches, is_in_order=is_in_order)
+        matches = await filter_in_time(steps, asked.deadline - self._coverage.router.clock.now(), next_idle_slice)
+        if request.count_only:
+            response.count = len(matches)
+            return response
+        if response_bytes(matches) > (bytes_max := self._coverage.limits.message_bytes_max * 3 // 4):
+            message = f"a query of a transaction returns at most {bytes_max:,} bytes: give a limit, or count"
+            raise InvalidRequest(Reason.ANSWER_TOO_LARGE, message, {"limit": str(bytes_max)})
+        if planned.sort is not None and not request.sort_fields:
+            response.warnings.extend(await with_pauses(order_warnings(planned.sort, [*matches, *examination.matches])))
+        await fill_messages(partial(add_records, response), matches, planned.plan)
+        return response
+
+    async def _examined(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> tuple[Examination, bool]:
+        """That of a source which is small enough, and whether its matches are in the order of the query.
+
+        All queries of a transaction share one limit, which the entries of other shards must not use up.
+        """
+        smallest: tuple[Examination, bool] | None = None
+        limit = 0 if asked.request.count_only else asked.request.limit
+        for source, is_in_order in sources_of(asked, planned):
+            examination = Examination(
+                asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
+            )
+            share_max = 1.0 if smallest is None else smallest[0].share
+            if await examination.run(self._coverage, planned.plan.groups, gathering, share_max):
+                smallest = examination, is_in_order
+                if examination.skipped <= SKIPPED_FEW:
+                    break
+        if smallest is None:
+            raise examines_too_much(Reason.ANSWER_TOO_LARGE)
+        return smallest
+
+
+def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
+    """Raises InvalidRequest."""
+    if not request.with_read_token:
+        raise invalid("only a query with a read token takes own_writes")
+    if refused := [field.name for field, _ in request.ListFields() if field.name in REFUSED_FIELDS]:
+        raise invalid(f"a query with a read token has one page, and takes no {refused[0]}")
+    if is_stale(request.consistency):
+        raise invalid("a query with a read token is never stale")
+    if request.count_only and (request.order_by or request.fields):
+        raise invalid("a count has no order and no fields")
+    if len(request.own_writes) > TRANSACTION_WRITES_MAX:
+        raise invalid(f"a transaction has at most {TRANSACTION_WRITES_MAX} writes")
+    for each in request.own_writes:
+        limits.check_key(each.key)
+        limits.check_value(each.value)
+    check_query_lists(request, limits)
+    check_paths(request.fields)
+
+
+def sources_of(asked: Asked, planned: QueryPlan) -> list[tuple[Source, bool]]:
+    """Those that have all matches, each with whether it gives the order.
+
+    The range of keys serves for any plan, also for one that unites several indexes. The size of an index's ranges
+    shows in the outcome, so only a user who may read all its keys gets them. Raises InvalidRequest.
+    """
+    planned_source, is_unordered = planned.plan.spec.source, not asked.order.fields
+    bounds = keys_with_prefix(asked.request.criteria.prefix)
+    keys = Source(NO_INDEX, bounds, outdated_from=planned_source.outdated_from)
+    ranges = planned_source.ranges or [planned_source.bounds]
+    is_small = len(ranges) <= RANGES_MAX and sum(len(start) + len(end) for start, end in ranges) <= EDGES_BYTES_MAX
+    if (planned_source.united or not is_small) and not (asked.tag or asked.request.criteria.allow_scan):
+        message = (
+            f"a query of a transaction uses at most {RANGES_MAX} ranges of one index: make one query for each branch "
+            "of an $or or each part of a long list, or pass allow_scan to examine all records under the prefix"
+        )
+        raise InvalidRequest(Reason.INDEX_NEEDED, message)
+    if planned.access is None or planned.hides_keys or not is_small:
+        return [(keys, is_unordered)]
+    entries = replace(planned_source, bounds=Bounds(ranges[0].start, ranges[-1].end), merged_fields=0)
+    gives_order = planned.sort is None and not planned_source.merged_fields
+    return [(entries, is_unordered or gives_order), (keys, is_unordered)]
+
+
+def results_of(asked: Asked, planned: QueryPlan, stored: list[Match], *, is_in_order: bool) -> Sliced[Sequence[Match]]:
+    """The stored matches and those among the writes of the transaction, as the request wants them."""
+    request = asked.request
+    matches = list(stored)
+    for key, value in asked.own_writes.items():
+        if value is None or not is_in_scope(key, request.criteria.prefix, asked.tag):
+            continue
+        if planned.filter.is_empty or (yield from planned.filter.matches_sliced(value, key)):
+            matches.append((key, UNWRITTEN_ROW + value))
+    if request.count_only:
+        return matches
+    if asked.order.fields and (len(matches) > len(stored) or not is_in_order):
+        matches = yield from in_order(matches, asked.order, planned)
+    elif not asked.order.fields and not planned.plan.spec.source.index:
+        matches.sort()
+    matches = matches[: request.limit or None]
+    return (yield from projected(matches, request.fields)) if request.fields else matches
+
+
+def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[list[Match]]:
+    """Sorts as a leader does, and reads the fields as the indexes of the plan do, so the order is the same (P19)."""
+    if planned.sort is not None:
+        sorting = planned.sort.sorting
+    elif planned.access is not None:
+        sorting = Sorting(planned.access.fields_of(order), order.inverted, order.descending, EXAMINED_MAX)
+    else:
+        indexed = [field for each in planned.plan.declared.values() for field in each.definition.fields]
+        fields = [next(filter(partial(is_sorted_by, each), indexed), each) for each in order.fields]
+        sorting = Sorting(tuple(fields), order.inverted, order.descending, EXAMINED_MAX)
+
+    def read(_groups: Sequence[int], _spec: QuerySpec) -> Sliced[NodeMatches]:
+        yield ITEM_WORK
+        return NodeMatches(matches, has_more=False)
+
+    spec = QuerySpec(
+        Source(NO_INDEX, Bounds(b"", b""), descending=order.descending),
+        PageLimits(matches_max=len(matches), bytes_max=2**62),
+        RecordTest(filter=planned.filter),
+        Output(with_records=True, sorting=sorting),
+    )
+    found = yield from sorted_query(read, planned.plan.groups[:1], spec)
+    ordered = found.matches
+    if planned.sort is None and planned.plan.spec.source.descending != order.descending:
+        ordered = yield from with_reversed_ties(ordered)
+    return [(pair.partition(END)[2], row) for pair, row in ordered]
+
+
+def with_reversed_ties(matches: Sequence[Match]) -> Sliced[list[Match]]:
+    """In an index whose first sort field is descending, the keys of equal values run against that field."""
+    ordered: list[Match] = []
+    for _, group in groupby(matches, key=lambda match: match[0].partition(END)[0]):
+        ties = list(group)
+        ordered += reversed(ties)
+        yield ITEM_WORK * len(ties)
+    return ordered
+
+
+def order_warnings(sort: PlannedSort, matches: Sequence[Match]) -> Sliced[list[str]]:
+    absent = AbsentFields(sort.sorting.fields)
+    for _, row in matches:
+        if not absent.bits:
+            break
+        yield len(row)
+        yield from absent.look_in(value_in_row(row))
+    return field_warnings(sort, [NodeMatches(matches, has_more=False, absent_sort_fields=absent.bits)])
+
+
+def add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:
+    for key, row in matches:
+        fill_record(response.records.add(), key, decode_row(row))

@@ -1,0 +1,228 @@
+"""The edge of the pipeline for GetByIndex, which names its index and selects values in it, and for ListIndexes."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from ....api._internal.indexes.index_values import split_fields, without_directions
+from ....api._internal.keys import common_prefixes
+from ....api._internal.wire import page_token
+from ....api._internal.wire.claims import whole_values
+from ....api._internal.wire.merge import Match
+from ....api._internal.wire.positions import position_in, token_of
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions, Right
+from ....ring.feature_levels import WALKS_LEVEL
+from ....ring.topology import Topology
+from ...router.records import fill_record
+from ...statemachine.encoding import decode_row
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
+from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
+from ..planning.partitions import Reading, groups_of, reading_of
+from ..planning.plans import Plan
+from ..planning.selection_ranges import bounds_of_keys, fields_of
+from .coalesced_lookups import may_be_joined
+from .counts import count_page
+from .entry_walk import next_entries
+from .key_walk import is_walk
+from .pipeline import Pipeline
+from .pipeline_types import Asking, Selection, has_claims, page_limit, plan_checksum
+from .responses import describe, fill_messages, fill_stored
+from .scatter_gather import Coverage
+from .walk_positions import WalkPosition
+
+
+async def index_page(
+    pipeline: Pipeline,
+    request: kv_pb2.GetByIndexRequest,
+    topology: Topology,
+    deadline: float,
+    user: Permissions | None,
+    plan: Plan,
+) -> kv_pb2.GetByIndexResponse:
+    """One page of the matches that the user may read, or of their count. Raises InvalidRequest, and as `Pipeline`."""
+    response = kv_pb2.GetByIndexResponse()
+    fields = len(plan.definition.fields) if plan.definition else 1
+    claimed_by: Sequence[str] = ()
+    claim_names: Sequence[str] = ()
+    if has_claims(plan, topology):
+        claim_names = [request.index, *(each.index for each in request.where)]
+        if not plan.spec.source.ranges and whole_values(request, fields) is not None:
+            claimed_by = claim_names
+        if request.stored_format:
+            response.claims.name = plan.spec.source.index
+            response.claims.fields = fields
+            response.claims.descending.extend(sorted(plan.definition.descending) if plan.definition else ())
+    hides_keys = False
+    if user is not None and not user.allows(Right.READ):
+        plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
+        hides_keys = True
+    selection = Selection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
+    is_count = request.count_only or request.count_by_value
+    asking = Asking(topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count)
+    if is_count:
+        selection = _within(selection, request, topology, pipeline.coverage.limits)
+        response.is_within_prefix = bool(request.counted_prefix)
+        await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, asking, response)
+        return response
+    checksum = plan_checksum(plan, request.WhichOneof("match") or "", descending=request.descending)
+    limit = page_limit(request.limit, pipeline.coverage.limits)
+    spec = page_spec(
+        plan, limit, request.page_token, checksum, descending=request.descending, with_records=request.with_records
+    )
+    if request.start_at:
+        spec = spec.with_source(bounds=bounds_from(spec.source.bounds, request.start_at, descending=request.descending))
+    found = await pipeline.page(selection, spec, asking)
+    describe(response, found, plan, topology, checksum)
+    response.is_compound = fields > 1
+    if may_be_joined(selection, asking):
+        response.join_offer = b"\x01"
+    if found.page.more:
+        response.next_page_token = page_token.after_page(found.page, checksum)
+    if request.stored_format:
+        fill_stored(response.stored, found.page.matches, with_records=request.with_records)
+    else:
+        await fill_messages(partial(_add_matches, request, plan, response), found.page.matches, plan)
+    return response
+
+
+def page_spec(
+    plan: Plan, limit: int, token: bytes, checksum: bytes, *, descending: bool = False, with_records: bool = False
+) -> QuerySpec:
+    """The query for the matches after a token. Raises InvalidRequest."""
+    spec = plan.spec
+    source = spec.source
+    bounds = source.bounds
+    if spec.test.key_prefixes and source.before_keys == bounds.start:
+        bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
+    if spec.test.key_prefixes and source.ranges and not source.united:
+        source = replace(source, ranges=[_readable_part(source, each, spec) for each in source.ranges])
+    if token:
+        bounds = bounds_after(bounds, page_token.decode(token, checksum), descending=descending)
+    if descending or bounds is not source.bounds:
+        source = replace(source, bounds=bounds, descending=descending)
+    limits = PageLimits(limit, spec.limits.bytes_max, examined_max=spec.limits.matches_max)
+    return QuerySpec(source, limits, spec.test, Output(with_records, spec.result.fields))
+
+
+def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
+    """Narrow the range of one index value to the user's prefixes, so that leaders skip fewer hidden entries.
+
+    A leader that stops between two ranges reports the start of the second as read. A prefix can itself be a key, so the
+    range starts just before it.
+    """
+    if replace(source, bounds=bounds).before_keys != bounds.start:
+        return bounds
+    first = min(spec.test.key_prefixes)
+    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")
+    return Bounds(bounds.start + before_first, bounds_of_keys(bounds, spec.test.key_prefixes).end)
+
+
+def _shown(value: bytes, plan: Plan) -> bytes:
+    """Callers get the same value whatever the directions of the fields. Only stored pairs reveal them."""
+    return without_directions(value) if plan.definition and plan.definition.descending else value
+
+
+def _add_matches(
+    request: kv_pb2.GetByIndexRequest, plan: Plan, response: kv_pb2.GetByIndexResponse, matches: Sequence[Match]
+) -> None:
+    add, with_records = response.matches.add, request.with_records
+    for pair, row in matches:
+        value, key = split_pair(pair)
+        # In place: protobuf copies a message that is added to another.
+        match = add(key=key, index_value=_shown(value, plan))
+        if with_records:
+            fill_record(match.record, key, decode_row(row))
+
+
+async def _count(
+    pipeline: Pipeline,
+    request: kv_pb2.GetByIndexRequest,
+    selection: Selection,
+    asking: Asking,
+    response: kv_pb2.GetByIndexResponse,
+) -> None:
+    plan = selection.plan
+    leading: list[int] = []
+    counted = 0
+    if request.count_by_value:
+        leading = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
+        fields = len(plan.definition.fields) if plan.definition else 1
+        counted = min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE
+    checksum = plan_checksum(plan, "values" if counted else "count", *plan.spec.test.key_prefixes)
+    found = await pipeline.count(selection, asking, request.page_token, checksum, fields=counted)
+    describe(response, found, plan, asking.topology, checksum)
+    response.next_page_token = found.count_token
+    is_one_field = counted > 0 and all(size == 1 for size in leading[: counted - 1])
+
+    def fill(values: Sequence[bytes]) -> None:
+        for value in values:
+            shown = _shown(value, plan)
+            response.value_counts.add(
+                value=split_fields(shown)[-1] if is_one_field else shown, count=found.values[value]
+            )
+
+    await fill_messages(fill, sorted(found.values, key=partial(_shown, plan=plan)), plan)
+
+
+def _within(selection: Selection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits) -> Selection:
+    """Only the keys with the counted prefix that the user may read.
+
+    Raises Unsupported while a node may count others too. A token shows that another gateway knows the level.
+    """
+    if request.counted_prefix:
+        limits.check_key(request.counted_prefix)
+    elif not selection.hides_keys:
+        return selection
+    if topology.feature_level < WALKS_LEVEL and not request.page_token:
+        raise not_enabled(WALKS_LEVEL, topology.feature_level)
+    spec = selection.plan.spec
+    prefixes = common_prefixes(spec.test.key_prefixes if selection.hides_keys else [b""], request.counted_prefix)
+    spec = spec.with_test(key_prefixes=prefixes)
+    if not prefixes:  # to a leader, that means all keys
+        spec = spec.with_source(bounds=NOTHING, ranges=())
+        selection = replace(selection, claimed_by=())
+    elif spec.source.before_keys == spec.source.bounds.start and len(prefixes) == 1 and not request.walk:
+        # The others may come to scan records, whose entries have no keys to compare with such bounds.
+        spec = spec.with_source(bounds=bounds_of_keys(spec.source.bounds, prefixes))
+    return replace(selection, plan=selection.plan._replace(spec=spec))
+
+
+async def _list_entries(
+    pipeline: Pipeline,
+    request: kv_pb2.GetByIndexRequest,
+    selection: Selection,
+    asking: Asking,
+    response: kv_pb2.GetByIndexResponse,
+) -> None:
+    checksum = plan_checksum(selection.plan, "entries")
+    start = position_in(request.page_token, checksum, WalkPosition) if request.page_token else None
+    pairs, following = await next_entries(pipeline.coverage, selection, asking, start)
+    pipeline.routes.add_read(has_tag=selection.has_tag)
+    response.next_page_token = token_of(following, checksum)
+    response.walked.SetInParent()
+
+    def fill(some: Sequence[bytes]) -> None:
+        entries = list(map(split_pair, some))
+        response.walked.values.extend([_shown(value, selection.plan) for value, _ in entries])
+        response.walked.keys.extend([key for _, key in entries])
+
+    await fill_messages(fill, pairs, selection.plan)
+
+
+async def index_sizes(
+    coverage: Coverage, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
+) -> kv_pb2.ListIndexesResponse:
+    """One page of the count of all indexes. Raises as `count_page`."""
+    source = Source(NO_INDEX, Bounds(b"", b""), all_indexes=True)
+    limits = PageLimits(coverage.limits.page_counted_max, coverage.limits.page_bytes_max)
+    plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
+    asking, checksum = Asking(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
+    found = await count_page(coverage, Selection(plan), plan.spec, asking, request.page_token, checksum)
+    response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token, inexact=found.is_inexact)
+    for name, entries, size in found.indexes:
+        response.indexes.add(name=name, entries=entries, bytes=size)
+    return response

@@ -1,0 +1,157 @@
+"""Finds each record that meets some criteria at most once, however it changes, and all that meet them throughout.
+
+A write can move a record's entries forward or back in an index, but not its key. So a walk takes some partitions at a
+time, and their matches in the order of the keys. Its position does not depend on an index.
+See docs/internals/query-execution.md.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from ....api._internal.keys import common_prefixes
+from ....api._internal.wire import page_token
+from ....api._internal.wire.hash_tags import has_hash_tag
+from ....api._internal.wire.merge import Page, truncate_to_bytes
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.feature_levels import WALKS_LEVEL
+from ....ring.topology import Topology
+from ...reading.queries import FILTERS_MAX
+from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
+from ...storage.keyspace import END, bounds_after, keys_with_prefix
+from ..planning.criteria_planning import QueryPlan
+from ..planning.partitions import Reading
+from .pipeline_types import Selection, by_criteria
+from .scatter_gather import Coverage
+from .visible_matches import skipping_until
+from .walk_positions import WalkPosition
+
+SORTED_KEYS_MAX = 4_096
+"""So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
+and lowering it has more partitions scanned."""
+
+
+def is_walk(
+    request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest | kv_pb2.GetByIndexRequest, topology: Topology
+) -> bool:
+    """Below the level the flag is ignored, as by release 0.3.0. A token shows that another gateway knows the level."""
+    return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
+
+
+class KeyWalk:
+    """One call's part of a walk. A page has as many keys as `limits` allow, by default as many as fit a response."""
+
+    def __init__(
+        self,
+        *,
+        coverage: Coverage,
+        selection: Selection,
+        deadline: float,
+        limits: PageLimits | None = None,
+        reading: Reading | None = None,
+    ) -> None:
+        examined_max = coverage.limits.page_examined_max
+        self._coverage = coverage
+        self._selection = selection
+        self._deadline = deadline
+        self._reading = reading or Reading()
+        self._sorted = PageLimits(min(SORTED_KEYS_MAX, examined_max), coverage.limits.page_bytes_max, examined_max)
+        self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
+        self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
+        """Those of the keys that an index can have for the selection."""
+
+    async def next_keys(self, start: WalkPosition | None) -> tuple[list[bytes], WalkPosition | None]:
+        """Keys that have matched, and the position after them. None is the beginning, and in the result the end.
+
+        It reads on while it finds nothing, so that the number of pages does not show how many entries are hidden.
+        Raises InvalidRequest, and as `Coverage.gather`.
+        """
+        clock, groups = self._coverage.router.clock, self._selection.plan.groups
+        stop_at = skipping_until(clock, self._deadline)
+        position = start or WalkPosition(0, len(groups))
+        if len(position.last_key) > self._coverage.limits.key_bytes_max:
+            raise page_token.damaged_token()
+        while some := groups[position.done : position.done + position.span]:
+            keys, position = await self._step(some, position)
+            if keys or clock.now() >= stop_at:
+                return keys, position if position.done < len(groups) else None
+        return [], None
+
+    async def _step(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+        spec = self._spec
+        if position.must_scan and spec.source.index:
+            return await self._scan(groups, position)
+        before_keys = spec.source.before_keys
+        if before_keys is None or len(spec.test.key_prefixes) > 1:
+            return await self._read_at_once(groups, position)
+        if spec.test.key_prefixes:  # so that no position is a hidden key
+            spec = spec.with_source(bounds=keys_with_prefix(before_keys + spec.test.key_prefixes[0]))
+        return await self._read_by_key(groups, spec, before_keys, position)
+
+    async def _scan(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+        """Finds the matches of an index among the records, under one prefix after the other."""
+        spec, passed = self._spec, position.last_key
+        tag = spec.test.hash_tag
+        scan = QuerySpec(Source(NO_INDEX, spec.source.bounds), spec.limits, RecordTest(filter=spec.test.filter))
+        if self._selection.criteria_prefix is None:
+            scan = scan.with_source(declared=spec.source.declared).with_test(where=self._entry_conditions())
+        left = sorted(each for each in self.prefixes if each >= passed[: len(each)])
+        for prefix in left:
+            part = scan.with_source(bounds=keys_with_prefix(prefix))
+            keys, following = await self._read_by_key(groups, part, b"", position)
+            if keys and following.done > position.done and prefix != left[-1]:
+                following = replace(position, last_key=keys[-1])
+            if keys or following.done == position.done:
+                return [key for key in keys if not tag or has_hash_tag(key, tag)], following
+        return [], position.after_groups()
+
+    def _entry_conditions(self) -> Sequence[Edges]:
+        test = self._spec.test
+        if test.once:  # then they end with the selection itself
+            return test.where
+        # Release 0.3.0 takes no more. That only lets more keys through to a deletion, which tests all conditions.
+        return [selected_entries(self._spec), *test.where][:FILTERS_MAX]
+
+    async def _read_by_key(
+        self, groups: Sequence[int], spec: QuerySpec, before_keys: bytes, position: WalkPosition
+    ) -> tuple[list[bytes], WalkPosition]:
+        """For a query each of whose pairs is `before_keys` and a key."""
+        if position.last_key:
+            last = before_keys + position.last_key
+            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=False))
+        page = await self._read(groups, spec)
+        keys = [pair.removeprefix(before_keys) for pair, _ in page.matches]
+        if not page.more:
+            return keys, position.after_groups()
+        assert page.resume is not None, "a page that is not the last one has an end"
+        return keys, replace(position, last_key=page.resume.removeprefix(before_keys))
+
+    async def _read_at_once(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+        """Only a read that has all matches of a partition, at one moment (P4), can be sorted by key."""
+        limits = self._spec.limits
+        page = await self._read(groups, replace(self._spec, limits=self._sorted))
+        if page.more and (len(groups) == 1 or position.last_key):
+            return [], replace(position, must_scan=True)
+        if page.more:
+            return [], replace(position, span=len(groups) // 2)
+        found = {pair.partition(END)[2] for pair, _ in page.matches}
+        left = [(key, b"") for key in sorted(found) if key > position.last_key]
+        keys = [key for key, _ in truncate_to_bytes(left[: limits.matches_max], limits.bytes_max)]
+        return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
+
+    async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
+        gathered = await self._coverage.gather(groups, spec, self._reading, self._deadline)
+        return gathered.merge(spec, groups)
+
+
+async def walk_criteria(
+    coverage: Coverage,
+    criteria: queries_pb2.Criteria,
+    limits: PageLimits | None,
+    start: WalkPosition | None,
+    deadline: float,
+    planned: QueryPlan,
+) -> tuple[list[bytes], WalkPosition | None]:
+    """`KeyWalk.next_keys` as an answer for the planner."""
+    walk = KeyWalk(coverage=coverage, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits)
+    return await walk.next_keys(start)

@@ -1,0 +1,69 @@
+"""Skips the first matches of a query. No leader knows which of its own are among them, so the gateway counts them.
+
+If they exceed a page, it fetches only their pairs. After a second it returns an empty page whose token holds the rest
+of the offset. A collection that rechecks objects skips them in the client instead.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from ....api._internal.wire.merge import Page
+from ....api._internal.wire.positions import OFFSET_MAX, edge_after
+from ....api.limits import Limits
+from ....ring.feature_levels import SORT_LEVEL
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import Output, QuerySpec
+from ...storage.keyspace import bounds_after
+from ..planning.selection_ranges import invalid
+from .pipeline_types import Found
+
+
+class Skipped(NamedTuple):
+    """The page after the skipped matches, and the edge between them. It is empty if some are `left` to skip."""
+
+    found: Found
+    edge: bytes
+    left: int
+
+
+def check_offset(offset: int, feature_level: int) -> None:
+    """Raises InvalidRequest, and Unsupported while some gateway would ignore the offset in a page token."""
+    if offset > OFFSET_MAX:
+        raise invalid(f"the offset is {offset:,}, at most {OFFSET_MAX:,} are allowed: continue with page tokens")
+    if feature_level < SORT_LEVEL:
+        raise not_enabled(SORT_LEVEL, feature_level)
+
+
+async def page_after(
+    skip: int,
+    spec: QuerySpec,
+    read: Callable[[QuerySpec], Awaitable[Found]],
+    is_late: Callable[[], bool],
+    limits: Limits,
+) -> Skipped:
+    """The matches of the page all come from the last read (P4). Of a large offset, only the pairs are fetched."""
+    descending = spec.source.descending
+    wanted = spec.limits.matches_max
+    edge = b""
+    earlier: Found | None = None
+    while True:
+        if skip + wanted <= limits.page_items_max:
+            found = await read(spec.with_limits(matches_max=skip + wanted))
+        else:  # each read of a sort examines all records, so it skips all at once
+            count = skip if spec.result.sorting else min(skip, limits.page_items_max)
+            found = await read(_of_pairs(spec, count))
+        found.add_work(earlier)
+        earlier, page = found, found.page
+        if passed := page.matches[:skip]:
+            edge = edge_after(Page(passed, True, passed[-1][0]), descending=descending)
+            skip -= len(passed)
+            found.page = Page(page.matches[len(passed) :], page.more, page.resume)
+        if found.page.matches or not page.more or is_late():
+            return Skipped(found, edge, skip)
+        assert page.resume is not None, "a page that is not the last one has an end"
+        spec = spec.with_page_bounds(bounds_after(spec.page_bounds, page.resume, descending=descending))
+
+
+def _of_pairs(spec: QuerySpec, count: int) -> QuerySpec:
+    pairs = Output(sorting=spec.result.sorting)
+    return QuerySpec(spec.source, spec.limits, spec.test, pairs).with_limits(matches_max=count)

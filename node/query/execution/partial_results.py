@@ -1,0 +1,96 @@
+"""Serves clients that merge pages themselves: this node answers for the partitions that it leads, and names them.
+
+It asks no other node and repeats nothing. If a partition is in no share, the client asks a gateway for the page.
+See docs/internals/query-execution.md.
+
+A client asks for shares once a gateway has offered them, which needs feature level 2, or 4 for `query`. There are none
+for stale or partial pages, in-memory sorts, offsets, other routes, segments, explanations, counts by value, or counts
+that scan with a filter. For other counts, the client adds up the partitions until the first incomplete one, and a
+gateway continues from there.
+
+The client gives its first attempt at most a third of the call's time, to leave time for a gateway. After a missing or
+duplicated partition it uses gateways until it has a new topology, and after an unreachable leader until that node
+answers another call.
+"""
+
+from functools import lru_cache
+
+from ....api._internal.indexes.selections import has_shares
+from ....api._internal.wire.merge import Page
+from ....api.errors import InvalidRequest, Reason, error_for
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
+from ....ring.feature_levels import SHARES_LEVEL
+from ....ring.topology import Topology, partition_of_group
+from ...router.records import is_stale
+from ...statemachine.query_spec import QuerySpec
+from ..leader.local_query import without
+from ..planning.partitions import PageRequest
+from .counts import must_be_continued
+from .pipeline_types import Asking, Found
+from .scatter_gather import SHORT_PAGES_MAX, Coverage, node_spec
+
+NO_SHARE = kv_pb2.PageShare()
+"""It has no partition, so the client asks a gateway."""
+
+SHORT_MERGES_MAX = 0.01
+"""SHORT_PAGES_MAX for shares. A client's iterator fetches what a short page lacks, so nodes read a sixth less."""
+
+SHORT_FILTERED_MERGES_MAX = 0.1
+"""With a filter, each match beyond the page may cost a node many records."""
+
+SHARES_CACHED_MAX = 8
+"""The partitions that a node leads seldom change."""
+
+
+def offers_shares(
+    request: PageRequest | queries_pb2.QueryRequest,
+    topology: Topology,
+    user: Permissions | None,
+    level: int = SHARES_LEVEL,
+) -> bool:
+    """Whether the caller may ask for shares. Raises InvalidRequest if it has asked for one that it can't have.
+
+    Where a share ends would reveal keys that a restricted user may not read. A limit of requests would count a page
+    once on each node.
+    """
+    is_free = user is None or (user.allows(Right.READ) and not user.requests_per_s_max)
+    is_offered = is_free and request.stored_format > 0 and topology.feature_level >= level
+    if request.shares and (is_stale(request.consistency) or not is_offered or not has_shares(request)):
+        raise InvalidRequest(Reason.QUERY_INVALID, "there are no shares of this page: ask without `shares`")
+    return is_offered
+
+
+async def read_share(coverage: Coverage, spec: QuerySpec, asking: Asking) -> Found:
+    """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
+    partitions = asking.topology.partitions
+    groups = coverage.local_queries.led(partitions)
+    own = spec
+    if groups:
+        short_max = SHORT_MERGES_MAX if spec.test.filter is None else SHORT_FILTERED_MERGES_MAX
+        if spec.result.count_only:
+            short_max = SHORT_PAGES_MAX
+        own = node_spec(spec, len(groups), partitions, min(asking.shares, partitions), short_max)
+    timeout_s = asking.deadline - coverage.router.clock.now()
+    try:
+        found, refused, _, _, counts = await coverage.local_queries.query(groups, own, timeout_s)
+    except TimeoutError as error:
+        raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
+    if counts and counts[-1].last and must_be_continued(spec, asking.topology):
+        counts = counts[:-1]  # the client's token could not say which state of the partition was counted
+    if counts or refused:
+        # A node counts the groups with a lease before those that it has had to confirm.
+        counted = [count.group for count in counts]
+        groups = counted + without([*counted, *refused], groups)
+    share = common = share_of(tuple(groups), spec.limits.bytes_max)
+    if counts or found.has_more or found.read_until:
+        share = kv_pb2.PageShare(has_more=found.has_more, read_until=counts[-1].last if counts else found.read_until)
+        share.counts.extend([count.pairs for count in counts])
+        share.MergeFrom(common)
+    return Found(Page(list(found.matches), False, None), found.examined, share=share)
+
+
+@lru_cache(maxsize=SHARES_CACHED_MAX)
+def share_of(groups: tuple[int, ...], page_bytes_max: int) -> kv_pb2.PageShare:
+    """What the shares of all queries have in common. Copying it is faster than adding one partition after the other."""
+    return kv_pb2.PageShare(partitions=map(partition_of_group, groups), page_bytes_max=page_bytes_max)

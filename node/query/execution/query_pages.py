@@ -1,0 +1,379 @@
+"""The edge of the pipeline for Query, which has criteria, and leaves the choice of an index to the planner.
+
+A page token has the plan's choice, so a new index does not change the order of a query that has begun. It also has an
+*edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import lru_cache, partial
+from hashlib import sha256
+from itertools import count
+
+import msgspec
+from msgspec.structs import replace
+
+from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
+from ....api._internal.indexes.index_fields import IndexField
+from ....api._internal.values.paths import path_text
+from ....api._internal.wire import page_token
+from ....api._internal.wire.merge import Match
+from ....api._internal.wire.positions import (
+    SORTED_PAGE_ITEMS_MAX,
+    Choice,
+    Cursor,
+    criteria_checksum,
+    edge_after,
+    is_descending,
+    position_in,
+    set_choice,
+    token_of,
+)
+from ....api.errors import InvalidRequest, Reason
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions
+from ....ring.feature_levels import COVERED_COUNTS_LEVEL, SORT_LEVEL
+from ....ring.topology import Topology
+from ...reading.projection import PATHS_MAX
+from ...router.records import fill_record, is_stale
+from ...runtime.slices import with_pauses
+from ...statemachine.encoding import decode_row
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import Output, QuerySpec, Sorting
+from ...storage.keyspace import END, Bounds, bounds_from
+from ..leader.local_query import INDEX_HAS_GAPS
+from ..planning.covered_filters import is_covered
+from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
+from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
+from ..planning.partitions import Reading
+from ..planning.planner import Planner
+from ..planning.plans import Plan
+from ..planning.selection_ranges import check_paths, invalid
+from ..planning.sort_planning import PlannedSort, SortOptions
+from .coalesced_lookups import may_be_joined
+from .counts import can_move, counts_pages
+from .explanations import explain_choice, explain_sort
+from .key_walk import is_walk
+from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
+from .offsets import Skipped, check_offset, page_after
+from .partial_results import NO_SHARE
+from .pipeline import LeaderNotUpgraded, Pipeline
+from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
+from .responses import describe, fill_messages, fill_stored
+from .sort_warnings import SCANS_FOR_GAPS, warnings_of
+from .visible_matches import skipping_until
+
+
+def check_order_length(order_by: Sequence[str]) -> None:
+    if len(order_by) > FIELDS_MAX:
+        raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
+
+
+def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> None:
+    """Refuses a list that is too long, without looping over it."""
+    check_order_length(request.order_by)
+    check_order_length(request.sort_fields)
+    if len(request.fields) > PATHS_MAX:
+        raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
+
+
+def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
+    text = parse_filter(request.criteria.filter or "{}").identity
+    fields = [str(each).encode() for each in order.fields]
+    fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
+    return criteria_checksum(request, text, fields, descending=order.descending)
+
+
+def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptions | None:
+    """None if the query must not be sorted, as when it has begun by an index. Raises InvalidRequest."""
+    if not request.order_by or request.never_sort or (cursor.choice is not None and not cursor.read_by):
+        return None
+    if request.sort_fields and len(request.sort_fields) != len(request.order_by):
+        raise invalid("`sort_fields` has one item for each of `order_by`")
+    fields = [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields]
+    return SortOptions(cursor.read_by, fields, may_use_index=not request.with_read_token)
+
+
+def is_for_gaps(error: InvalidRequest) -> bool:
+    return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
+
+
+async def with_fallback_for_gaps(
+    run: Callable[..., Awaitable[queries_pb2.QueryResponse]],
+    preferences: Preferences,
+    request: queries_pb2.QueryRequest,
+) -> queries_pb2.QueryResponse:
+    """Run a query, and scan with a warning if the leaders refuse its index because that may lack a match."""
+    try:
+        return await run(preferences=preferences)
+    except InvalidRequest as error:
+        # Only its caller can begin a count again. A client whose share fails asks a gateway, and gets the warning.
+        if not is_for_gaps(error) or request.count_only or request.shares:
+            raise
+    response = await run(preferences=preferences._replace(choice=SCAN))
+    response.warnings.append(SCANS_FOR_GAPS)
+    return response
+
+
+def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
+    """The part of the bounds that a page reads from an edge on."""
+    if descending:
+        return Bounds(bounds.start, min(bounds.end or edge, edge) if edge else bounds.end)
+    return Bounds(max(bounds.start, edge), bounds.end)
+
+
+class QueryCall(msgspec.Struct, frozen=True):
+    """One request, and what follows from it alone."""
+
+    request: queries_pb2.QueryRequest
+    asking: Asking
+    cursor: Cursor
+    checksum: bytes
+
+    def is_mirrored(self, plan: Plan) -> bool:
+        """Whether the plan reads its pairs in the opposite direction from what the client expects."""
+        if plan.definition is None or not plan.definition.descending:
+            return False
+        return (plan.spec.source.descending ^ self.request.reversed) != is_descending(self.request)
+
+
+class QueryPages:
+    """Serves `Queries/Query` at one gateway."""
+
+    def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
+        self._pipeline = pipeline
+        self._planner = planner
+        self._sort_numbers = count()
+
+    async def page(
+        self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.QueryResponse:
+        """Raises as the planner and `Pipeline`."""
+        limits = self._pipeline.coverage.limits
+        reading = Reading(is_stale(request.consistency))
+        asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
+        if is_walk(request, topology):
+            walk = partial(self._walk, request, asking)
+            preferences = Preferences(reading=reading, accepts_gap_refusal=True)
+            return await self._planner.run_criteria(
+                request.criteria, topology, deadline, user, walk, preferences=preferences
+            )
+        if request.fields:
+            check_query_lists(request, limits)
+            check_paths(request.fields)
+        page_limit(request.limit, limits)
+        order = parse_order(request.order_by) if request.order_by else NO_ORDER
+        if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
+            raise invalid("a count has no order and no fields")
+        if request.count_only and request.offset:
+            raise invalid("a count has no offset")
+        checksum = checksum_of(request, order)
+        cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
+        if request.offset or cursor.skip:
+            check_offset(max(request.offset, cursor.skip), topology.feature_level)
+            skip = cursor.skip if request.page_token else request.offset
+            cursor = replace(cursor, skip=0 if request.start_at else skip)  # that pair comes after the skipped ones
+        if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
+            raise not_enabled(SORT_LEVEL, topology.feature_level)
+        if request.shares and cursor.is_backward:
+            raise invalid("there are no shares of a previous page: ask without `shares`")
+        answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
+        counted_order = request.counted_order if request.count_only else ""
+        sort = sort_options(request, cursor)
+        preferences = Preferences(order, cursor.choice, reading, sort, counted_order, accepts_gap_refusal=True)
+        run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
+        try:
+            return await with_fallback_for_gaps(run, preferences, request)
+        except LeaderNotUpgraded:
+            without_index = preferences._replace(sort=sort and sort._replace(may_use_index=False))
+            return await with_fallback_for_gaps(run, without_index, request)
+
+    async def _walk(
+        self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
+    ) -> queries_pb2.QueryResponse:
+        criteria = request.criteria
+        identity = [criteria.prefix, criteria.hash_tag, planned.filter.identity.encode()]
+        checksum = page_token.query_checksum("", "walk", identity, descending=False)
+        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), asking, request.page_token, checksum)
+        return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
+
+    async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
+        request, plan, access = call.request, planned.plan, planned.access
+        response = queries_pb2.QueryResponse()
+        selection = by_criteria(request.criteria, planned)
+        sort = planned.sort
+        first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
+        if sort is not None and access is not None and access.definition.unique and access.whole_value is not None:
+            sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
+        if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
+            selection = replace(selection, claim_names=[plan.index_name])
+            is_first_page = not (call.cursor.edge or request.start_at)
+            if access.whole_value and is_first_page and not (selection.has_tag or call.asking.reading.is_stale):
+                selection = replace(selection, claimed_by=selection.claim_names)
+            if request.stored_format:
+                definition = access.definition
+                response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
+        if request.count_only:
+            selection = await self._marked_if_covered(selection, planned, call.asking.topology)
+            found = await self._count(call, selection, planned.choice, response)
+        else:
+            found = await self._records(call, selection, first, sort, response)
+        if request.shares:
+            set_choice(response.share, planned.choice)
+        if request.stored_format:
+            response.first_page_token = token_of(first, call.checksum)
+        if planned.choice != SCAN and may_be_joined(selection, call.asking):
+            response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
+        if request.explain:
+            await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
+            explain_sort(response, sort)
+        return response
+
+    async def _marked_if_covered(self, selection: Selection, planned: QueryPlan, topology: Topology) -> Selection:
+        """Lets the leaders count index entries without reading their records, and therefore in larger pages."""
+        if planned.access is None or selection.claim_names or topology.feature_level < COVERED_COUNTS_LEVEL:
+            return selection
+        if not await with_pauses(is_covered(planned.filter, planned.access)):
+            return selection
+        spec = selection.plan.spec.with_test(is_covered=True)
+        spec = spec.with_limits(matches_max=self._pipeline.coverage.limits.page_counted_max)
+        return replace(selection, plan=selection.plan._replace(spec=spec))
+
+    async def _count(
+        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
+    ) -> Found:
+        edge, asking = call.cursor.edge, call.asking
+        checksum = plan_checksum(selection.plan, "count")
+        if selection.hides_keys and counts_pages(selection, asking.topology, edge, checksum):
+            found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), asking)
+            found.count, edge = len(found.page.matches), edge_after(found.page, descending=False)
+            found.is_inexact = can_move(selection.plan.spec)  # also one page can consist of several reads
+        else:
+            found = await self._pipeline.count(selection, asking, edge, checksum)
+            edge = found.count_token
+        describe(response, found, selection.plan, asking.topology, call.checksum)
+        if asking.shares:
+            response.share.count_checksum = checksum
+        if edge:
+            response.next_page_token = token_of(Cursor(choice, edge), call.checksum)
+        return found
+
+    async def _records(
+        self,
+        call: QueryCall,
+        selection: Selection,
+        first: Cursor,
+        sort: PlannedSort | None,
+        response: queries_pb2.QueryResponse,
+    ) -> Found:
+        """`first` is the position of the query's first page."""
+        cursor, plan = call.cursor, selection.plan
+        spec = self._spec_of(call, plan, sort and sort.sorting)
+        try:
+            found, began_at, skip = await self._page(call, selection, spec)
+        except InvalidRequest as error:
+            if sort is None or error.reason != Reason.INDEX_NEEDED or is_for_gaps(error):
+                raise
+            raise sort.with_remedy(error) from None
+        # It does not say whether the page has taken several reads, which would tell of the hidden keys.
+        found.is_inexact = selection.hides_keys and can_move(plan.spec)
+        describe(response, found, plan, call.asking.topology, call.checksum)
+        if sort is not None:
+            response.warnings.extend(warnings_of(call.request, sort, found.sorted_parts))
+        if cursor.skip:
+            response.skipped = cursor.skip - skip
+        edge = edge_after(found.page, descending=spec.source.descending)
+        is_mirrored = call.is_mirrored(plan)
+        if is_mirrored:
+            began_at, edge = mirrored_edge(began_at), mirrored_edge(edge)
+        if (began_at := began_at or cursor.edge) or found.page.more:
+            onward = edge and token_of(
+                replace(first, edge=edge, is_backward=cursor.is_backward, skip=skip), call.checksum
+            )
+            back = began_at and token_of(
+                replace(first, edge=began_at, is_backward=not cursor.is_backward), call.checksum
+            )
+            response.next_page_token = back if cursor.is_backward else onward
+            response.previous_page_token = onward if cursor.is_backward else back
+        matches = found.page.matches[::-1] if cursor.is_backward else found.page.matches
+        if not (spec.source.index or sort):
+            # So that a client need not know the plan, a key counts as a pair without a value.
+            matches = _with_pairs(END.__add__, matches, response.share)
+        elif is_mirrored and call.request.stored_format:
+            matches = _with_pairs(mirrored_pair, matches, response.share)
+        if call.request.stored_format:
+            fill_stored(response.stored, matches, with_records=True)
+        else:
+            await fill_messages(partial(_add_records, response), matches, plan)
+        return found
+
+    async def _page(self, call: QueryCall, selection: Selection, spec: QuerySpec) -> Skipped:
+        asking, coverage = call.asking, self._pipeline.coverage
+        if not call.cursor.skip:
+            return Skipped(await self._pipeline.page(selection, spec, asking), b"", 0)
+        if asking.shares:
+            return Skipped(Found(share=NO_SHARE), b"", call.cursor.skip)
+        clock = coverage.router.clock
+        stop_at = skipping_until(clock, asking.deadline)
+        read = partial(self._pipeline.page, selection, asking=asking)
+        return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, coverage.limits)
+
+    def _sort_id(self, call: QueryCall) -> bytes:
+        """Without an id from the client, only the attempts of this gateway share their sorts."""
+        request, asking = call.request, call.asking
+        if not request.sort_id:
+            return f"{self._pipeline.coverage.router.node_id} {asking.deadline} {next(self._sort_numbers)}".encode()
+        user = "" if asking.user is None else asking.user.user
+        return sha256(msgspec.msgpack.encode([user, request.SerializeToString(deterministic=True)])).digest()
+
+    def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
+        """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
+        request, source = call.request, plan.spec.source
+        limits = self._pipeline.coverage.limits
+        descending = source.descending ^ request.reversed ^ call.cursor.is_backward
+        edge, start_at, bytes_max = call.cursor.edge, request.start_at, plan.spec.limits.bytes_max
+        if call.is_mirrored(plan):
+            edge = stored_edge(edge)
+            start_at = start_at and stored_pair(start_at)
+            if request.stored_format:
+                bytes_max = max(1, bytes_max // GROWTH_MAX)
+        bounds = from_edge((sorting or source).bounds, edge, descending=descending)
+        if start_at:
+            pair = start_at if source.index or sorting else start_at.removeprefix(END)
+            bounds = bounds_from(bounds, pair, descending=descending)
+        limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
+        if sorting is not None:
+            sorting = replace(sorting, bounds=bounds, id=self._sort_id(call))
+            bounds = source.bounds
+            if not sorting.is_given_by_index and not call.cursor.skip:
+                limit = max(limit, min(request.sorted_limit, SORTED_PAGE_ITEMS_MAX))
+        test = plan.spec.test
+        if test.needs_gapless_index and request.page_token and sorting is None and not request.count_only:
+            # The first page has found no gap. A later one is a record that has moved out of the part still to be read.
+            test = replace(test, needs_gapless_index=False)
+        return QuerySpec(
+            source=replace(source, bounds=bounds, descending=descending),
+            limits=replace(plan.spec.limits, matches_max=limit, bytes_max=bytes_max),
+            test=test,
+            result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
+        )
+
+
+@lru_cache(maxsize=DEFINITIONS_MAX)
+def _claims_of(stored_name: str, fields: tuple[IndexField, ...], descending: frozenset[int]) -> kv_pb2.IndexClaims:
+    """Returns what a client needs to route lookups in a unique index. Responses share it, so do not modify it."""
+    paths = [path_text(own_path(each)) for each in fields]
+    return kv_pb2.IndexClaims(name=stored_name, fields=len(paths), paths=paths, descending=sorted(descending))
+
+
+def _with_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:
+    """Converts the positions of the matches, and in place the position at which the share ends."""
+    if share.read_until:
+        share.read_until = convert(share.read_until)
+    return [(convert(pair), row) for pair, row in matches]
+
+
+def _add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:
+    for pair, row in matches:
+        fill_record(response.records.add(), pair.partition(END)[2], decode_row(row))

@@ -1,0 +1,141 @@
+"""The edge of the pipeline for Scan: a query whose pairs are the keys of records.
+
+A scan of a segment asks only the partitions of that segment, and one of a hash tag only its partition.
+"""
+
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from ....api._internal.wire import page_token
+from ....api._internal.wire.hash_tags import tagged_key
+from ....api._internal.wire.merge import Match
+from ....api.errors import InvalidRequest, Reason
+from ....api.limits import Limits, too_large
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition
+from ...router.records import fill_record
+from ...runtime.slices import ITEM_WORK
+from ...statemachine.encoding import decode_row
+from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
+from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
+from ..planning.partitions import groups_of, reading_of
+from ..planning.plans import Plan
+from ..planning.request_filters import filter_of
+from .counts import is_aggregated
+from .pipeline import Pipeline
+from .pipeline_types import Asking, Selection, page_limit, plan_checksum
+from .responses import describe, fill_messages, fill_stored
+
+RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
+
+
+async def scan_page(
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
+) -> kv_pb2.ScanResponse:
+    """One page of records, or of their count. Raises InvalidRequest, and as `Pipeline`."""
+    selection = scanned(request, topology, pipeline.coverage.limits)
+    asking = Asking(topology, deadline, None, reading_of(request), request.shares)
+    response = await (_count if request.count_only else _records)(pipeline, request, selection, asking)
+    if not request.filter:
+        response.examined = 0
+    return response
+
+
+def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> Selection:
+    """Raises InvalidRequest."""
+    check_selection(request, limits)
+    spec = QuerySpec(
+        source=Source(NO_INDEX, selected_keys(request)),
+        limits=PageLimits(limits.page_counted_max, limits.page_bytes_max, limits.page_examined_max),
+        test=RecordTest(filter=filter_of(request, topology)),
+    )
+    return Selection(Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None)
+
+
+async def _count(
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+) -> kv_pb2.ScanResponse:
+    plan, token = selection.plan, request.page_token
+    checksum = plan_checksum(plan, "count" + segment_name(request))
+    if token and selection.has_tag and not is_aggregated(plan.spec, asking.topology, token, checksum):
+        group = int.from_bytes(page_token.decode_position(token, checksum)[: page_token.GROUP_BYTES])
+        if group not in plan.groups:  # the token is from an earlier release, which counts in all partitions
+            selection = Selection(plan._replace(groups=groups_of(asking.topology)))
+    found = await pipeline.count(selection, asking, token, checksum)
+    response = kv_pb2.ScanResponse(next_page_token=found.count_token)
+    describe(response, found, plan, asking.topology, checksum)
+    return response
+
+
+async def _records(
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+) -> kv_pb2.ScanResponse:
+    plan, descending, with_records = selection.plan, request.descending, not request.keys_only
+    checksum = plan_checksum(plan, (request.WhichOneof("match") or "") + segment_name(request), descending=descending)
+    bounds = bounds_from(plan.spec.source.bounds, request.start_at, descending=descending)
+    if request.page_token:
+        bounds = bounds_after(bounds, page_token.decode_position(request.page_token, checksum), descending=descending)
+    limits = replace(plan.spec.limits, matches_max=page_limit(request.limit, pipeline.coverage.limits))
+    spec = QuerySpec(Source(NO_INDEX, bounds, descending), limits, plan.spec.test, Output(with_records))
+    found = await pipeline.page(selection, spec, asking)
+    response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(found.page, checksum))
+    describe(response, found, plan, asking.topology, checksum)
+    if request.stored_format:
+        fill_stored(response.stored, found.page.matches, with_records=with_records)
+        return response
+    add = response.records.add
+
+    def fill(matches: Sequence[Match]) -> None:
+        for key, row in matches:
+            if with_records:
+                fill_record(add(), key, decode_row(row))
+            else:
+                add(key=key)
+
+    await fill_messages(fill, found.page.matches, plan, ITEM_WORK // 2)
+    return response
+
+
+def check_selection(request: RangeRequest, limits: Limits) -> None:
+    """Raises InvalidRequest if the request selects no keys, or has a bound that no key can have."""
+    if request.WhichOneof("match") not in ("prefix", "range"):  # `selected_keys` would take another for all keys
+        raise InvalidRequest(Reason.QUERY_INVALID, "the request has no prefix or range")
+    for bound in (request.prefix, request.range.start, request.range.end):
+        if len(bound) > limits.key_bytes_max:
+            raise too_large(Reason.KEY_TOO_LARGE, "a bound of the keys", len(bound), limits.key_bytes_max)
+    if request.range.HasField("end") and request.range.start > request.range.end:
+        raise InvalidRequest(Reason.QUERY_INVALID, "the range ends before it starts")
+
+
+def selected_keys(request: RangeRequest) -> Bounds:
+    """The bounds of the keys that a request selects."""
+    if request.HasField("prefix"):
+        return keys_with_prefix(request.prefix)
+    return keys_between(request.range.start, request.range.end if request.range.HasField("end") else None)
+
+
+def selected_groups(request: kv_pb2.ScanRequest, topology: Topology) -> Sequence[int]:
+    """The group of the request's hash tag, those of its segment, or all. Raises InvalidRequest."""
+    if (key := tagged_key(request)) is not None:
+        return [group_of_partition(partition_of(key, topology.partitions))]
+    if not request.HasField("segment"):
+        return groups_of(topology)
+    number, total, partitions = request.segment.number, request.segment.total, topology.partitions
+    if not number < total <= partitions or total.bit_count() != 1:
+        message = (
+            f"there is no segment {number} of {total}: segments are numbered from 0, "
+            f"and their total is a power of two from 1 to {partitions}"
+        )
+        raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(partitions)})
+    size = partitions // total
+    return [group_of_partition(partition) for partition in range(number * size, (number + 1) * size)]
+
+
+def segment_name(request: kv_pb2.ScanRequest) -> str:
+    """The request's segment for the checksum of its page tokens; empty if it has none."""
+    if not request.HasField("segment"):
+        return ""
+    return f" {request.segment.number}/{request.segment.total}"

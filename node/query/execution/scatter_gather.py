@@ -1,0 +1,355 @@
+"""Puts a query to many partitions, one request per node, for the pages of index queries, scans and counts.
+
+Each partition answers once per call, as of a moment within the call. The page therefore includes every match that
+existed during the whole call (P4). Partitions whose leader moved or failed are queried again. The result is a complete
+page, or an error that names the missing partitions (P5). The approach resembles the coverage queries of Riak.
+
+A stale page is read from any replica: from this node where it has one, otherwise from the nearest other node.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from math import ceil, exp, lgamma, log, log1p, log10, sqrt
+
+from ....api._internal.slicing import per_slice
+from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
+from ....api.errors import InvalidRequest
+from ....api.limits import Limits
+from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request, SortQuery
+from ...reading.assumed_indexes import CatalogDiffers
+from ...reading.queries import GroupCount, IndexCount
+from ...router.failures import UNANSWERED
+from ...router.lost_groups import LostReplicas, no_healthy_replica
+from ...router.records import incomplete_error
+from ...router.response_memory import Gathering, GatheringRoom
+from ...router.router import Router
+from ...router.scatter import Question, Refusals, ask_leaders, by_leader
+from ...runtime.event_loop import next_slice
+from ...statemachine.catalog import decode_catalog
+from ...statemachine.query_spec import QuerySpec, Sorting
+from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..leader.sent_branches import add_ranges
+from ..planning.partitions import Reading
+
+SHORT_PAGES_MAX = 1e-4
+"""The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
+
+PAGES_GATHERED_MAX = 4
+"""All nodes together send this many times the bytes of a page, and each at least one match. Lower: shorter pages."""
+
+NEGLIGIBLE = 1e-6
+"""A sum ends when its next term is smaller than this fraction of it, because later terms only get smaller."""
+
+LIMITS_CACHED_MAX = 1024
+"""Cached results of `node_limit`: queries are alike, and nodes lead only a few different numbers of groups."""
+
+
+@dataclass(slots=True)
+class GatheredPage:
+    """The answers to one call, and the groups that have not answered. `counts` is for `count_only`, by group."""
+
+    is_stale: bool
+    missing: list[int] = field(default_factory=list)
+    answers: list[NodeMatches] = field(default_factory=list)
+    behind_ms: int | None = 0
+    counts: dict[int, GroupCount] = field(default_factory=dict)
+    sources: list[tuple[str, int, float]] = field(default_factory=list)
+    """For each of `answers` its node, the number of its groups, and the seconds since its round began."""
+
+    @property
+    def examined(self) -> int:
+        """The number of pairs that all nodes have read."""
+        return sum([answer.examined for answer in self.answers])
+
+    def merge(self, spec: QuerySpec, groups: Sequence[int]) -> Page:
+        """Merge the answers into a page. If one of them is invalid, raises Incomplete for all `groups`."""
+        try:
+            return merge_page(
+                self.answers,
+                limit=spec.limits.matches_max,
+                bytes_max=spec.limits.bytes_max,
+                descending=spec.source.descending,
+            )
+        except InvalidAnswer as error:
+            raise incomplete_error(groups) from error
+
+
+class Coverage:
+    """Runs the queries of one gateway, which share the room for the answers that they have gathered."""
+
+    def __init__(self, *, router: Router, local_queries: LocalQueries, limits: Limits) -> None:
+        self.router = router
+        self.local_queries = local_queries
+        self.limits = limits
+        self._room = GatheringRoom(limits.gathered_bytes_max)
+
+    async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
+        """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
+        if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
+            return own
+        async with self._room.enter() as gathering:
+            question = PageQuestion(coverage=self, spec=spec, reading=reading, groups=len(groups), gathering=gathering)
+            page = question.page
+            page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
+            if page.missing and not reading.allows_partial:
+                raise incomplete_error(page.missing)
+            if spec.limits.matches_max > per_slice(MATCH_WORK):
+                await next_slice()  # for the merge: the answers to many queries arrive in one frame
+        return page
+
+    async def _read_own(self, group: int, spec: QuerySpec, reading: Reading) -> GatheredPage | None:
+        """The page of one group that this node leads, without a task. None if it must be asked for in rounds.
+
+        It needs no room, because its answer does not wait for others.
+        """
+        router = self.router
+        if reading.is_stale or not router.groups.has_read_lease(group):
+            return None
+        began_at = router.clock.now()
+        own = await self.local_queries.query([group], spec)
+        if own.refused:
+            return None
+        sources = [(router.node_id, 1, router.clock.now() - began_at)]
+        counts = {group: own.counts[0]} if own.counts else {}
+        return GatheredPage(is_stale=False, answers=[own.answer], counts=counts, sources=sources)
+
+
+class PageQuestion(Question):
+    """One query to a number of `groups`."""
+
+    first_backoff = 1
+
+    def __init__(
+        self, *, coverage: Coverage, spec: QuerySpec, reading: Reading, groups: int, gathering: Gathering
+    ) -> None:
+        super().__init__(coverage.router)
+        self.is_stale = reading.is_stale
+        self.page = GatheredPage(self.is_stale)
+        self._local_queries = coverage.local_queries
+        self._spec = spec
+        self.allows_partial = reading.allows_partial
+        self._groups = groups
+        self._gathering = gathering
+        self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
+        self._nodes_in_round = 0
+        self._round_began_at = 0.0
+        self._asked: dict[int, list[str]] = {}
+        """The nodes that were queried for each group of a stale page, once per query."""
+
+    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+        if self.is_stale:
+            assigned = self._by_replica(groups)
+        else:
+            assigned = by_leader(self.router, groups, self._lost_replicas.pick_other_replica)
+        self._nodes_in_round, self._round_began_at = len(assigned), self.router.clock.now()
+        # This node goes last: its read blocks the loop, and the requests to the others should be under way by then.
+        return dict(sorted(assigned.items(), key=lambda item: item[0] == self.router.node_id))
+
+    def _by_replica(self, groups: Sequence[int]) -> dict[str, list[int]]:
+        router, own, hosted = self.router, self.router.node_id, self._local_queries.hosted
+        assigned: dict[str, list[int]] = {}
+        for group in groups:
+            asked, chosen = self._asked.setdefault(group, []), own
+            if asked or group not in hosted:
+                # Preferring the nodes that are queried for other groups anyway involves fewer of them.
+                others = list(router.other_replicas(group, preferred=assigned))
+                chosen = min([own, *others] if group in hosted or not others else others, key=asked.count)
+            asked.append(chosen)
+            assigned.setdefault(chosen, []).append(group)
+        return assigned
+
+    def _share(self, groups: Sequence[int]) -> QuerySpec:
+        """The query with the limits for the node that answers for `groups`."""
+        return node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
+
+    async def ask_here(self, groups: Sequence[int]) -> Refusals:
+        await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
+        query = self._local_queries.query_stale if self.is_stale else self._local_queries.query
+        return self._add(self.router.node_id, groups, await query(groups, self._share(groups)))
+
+    def request(self, groups: Sequence[int]) -> Request:
+        spec = self._share(groups)
+        query = QueryRequest(
+            groups=groups,
+            stale=self.is_stale,
+            index=spec.source.index,
+            start=spec.source.bounds.start,
+            end=spec.source.bounds.end,
+            descending=spec.source.descending,
+            limit=spec.limits.matches_max,
+            with_records=spec.result.with_records,
+            bytes_max=spec.limits.bytes_max,
+            count_only=spec.result.count_only,
+            where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where],
+            examined_max=spec.limits.examined_max,
+            all_indexes=spec.source.all_indexes,
+            key_prefixes=spec.test.key_prefixes,
+        )
+        if (
+            spec.source.ranges
+            or spec.source.declared
+            or spec.test.hash_tag
+            or spec.result.counted_fields
+            or spec.result.fields
+            or spec.test.once
+        ):
+            query.fields.extend(spec.result.fields)
+            query.once = spec.test.once
+            add_ranges(query, spec.source)
+            query.declared.update(spec.source.declared)
+            query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
+        if spec.test.filter is not None:
+            query.filter = spec.test.filter.text
+            query.once_last = spec.test.once_last
+            query.is_covered = spec.test.is_covered
+            query.needs_gapless_index = spec.test.needs_gapless_index
+            query.merged_fields = spec.source.merged_fields
+        if spec.source.outdated_from:
+            query.outdated_from = spec.source.outdated_from
+        if spec.result.sorting is not None:
+            fill_sort(query.sort, spec.result.sorting)
+        if spec.result.progress is not None:
+            query.count_mark, query.count_last, query.count_prefix = spec.result.progress
+        if (aggregate := spec.result.aggregate) is not None:
+            query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
+            query.aggregate.prefix = aggregate.prefix
+            query.aggregate.hash_tag = aggregate.hash_tag
+            query.aggregate.after.update(
+                {group: aggregate.after[group] for group in groups if group in aggregate.after}
+            )
+            query.aggregate.SetInParent()
+        return Request(query=query)
+
+    def is_pending(self, reply: Reply) -> bool:
+        return reply.query.is_sorting
+
+    def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
+        sent = reply.query
+        if sent.HasField("catalog"):
+            try:
+                raise CatalogDiffers(decode_catalog(sent.catalog))
+            except (ValueError, InvalidRequest):  # an invalid answer counts as none
+                return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
+        pairs, rows = sent.pairs[:], sent.rows[:]
+        if sent.is_sorting or (rows and len(rows) != len(pairs)):  # a late or invalid answer counts as none
+            return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
+        matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
+        counts = []
+        for count in sent.counts:
+            indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
+            values = list(zip(count.values, count.value_counts, strict=False))
+            counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
+        found = NodeMatches(
+            matches,
+            sent.has_more,
+            sent.examined,
+            sent.read_until,
+            sent.is_narrowed,
+            sent.sort_work,
+            sent.sort_ties,
+            sent.absent_sort_fields,
+            sent.index_has_all_matches,
+            not sent.sorts_arrays_by_entries,
+        )
+        behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
+        answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
+        return self._add(node, groups, answer, sent.leader_hints)
+
+    def fail(self, node: str, groups: Sequence[int], error: Exception) -> Refusals:
+        if not isinstance(error, UNANSWERED):  # such as Overloaded: further rounds would add to the load
+            raise error
+        return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
+
+    def _add(self, node: str, groups: Sequence[int], answer: NodeAnswer, leaders: Sequence[str] = ()) -> Refusals:
+        """Add the answer of a node, which names `leaders` for the groups that it refuses. Raises Overloaded."""
+        page, answered = self.page, set(groups).difference(answer.refused)
+        if answered:
+            self._gathering.add(response_bytes(answer.answer.matches))
+            page.answers.append(answer.answer)
+            page.sources.append((node, len(answered), self.router.clock.now() - self._round_began_at))
+            if answer.counts:
+                page.counts.update({count.group: count for count in answer.counts if count.group in answered})
+            page.behind_ms = max_behind_ms((page.behind_ms, answer.behind_ms))
+        if not answer.refused:
+            return {}
+        named, lost = dict(zip(answer.refused, leaders, strict=False)), set(answer.lost)
+        refusals = {group: named.get(group) or None for group in groups if group not in answered}
+        for group in refusals:
+            self._lost_replicas.record(group, node, is_lost=group in lost)
+        return refusals
+
+    def gives_up(self, missing: Sequence[int], rounds: int) -> bool:
+        """Raises DataLoss for groups without a healthy replica, unless the page may be partial."""
+        if self.allows_partial:  # the second round follows redirects; a third would wait for elections
+            return rounds == 2 or self.router.is_isolated
+        if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
+            raise no_healthy_replica(lost)
+        return self.router.is_isolated
+
+
+def fill_sort(sent: SortQuery, sorting: Sorting) -> None:
+    sent.fields.extend(map(str, sorting.fields))
+    sent.inverted.extend(sorted(sorting.inverted))
+    sent.descending = sorting.descending
+    sent.examined_max = sorting.examined_max
+    sent.start, sent.end = sorting.bounds
+    sent.sort_id = sorting.id
+    if (index := sorting.index) is not None:
+        sent.index.key_prefix = index.key_prefix
+        sent.index.fields = index.fields
+        sent.index.shared_fields = index.shared_fields
+        sent.index.descending.extend(sorted(index.descending))
+
+
+def node_spec(
+    spec: QuerySpec, groups: int, groups_in_all: int, nodes: int, short_max: float = SHORT_PAGES_MAX
+) -> QuerySpec:
+    """The query with the limits for one of `nodes` nodes, which answers for `groups` of `groups_in_all` groups."""
+    bytes_max = min(spec.limits.bytes_max, max(1, spec.limits.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
+    if spec.result.aggregate is not None:  # its answers don't grow with the records, so more nodes read more of them
+        return spec.with_limits(bytes_max=bytes_max)
+    return spec.with_limits(
+        matches_max=node_limit(spec.limits.matches_max, groups, groups_in_all, nodes, short_max), bytes_max=bytes_max
+    )
+
+
+@lru_cache(maxsize=LIMITS_CACHED_MAX)
+def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int, short_max: float = SHORT_PAGES_MAX) -> int:
+    """How many matches to request from each of `nodes` nodes, if it leads `groups` of `groups_in_all` groups.
+
+    Keys are distributed by their hash. The number of matches that a node has among the first `limit` is therefore
+    binomially distributed. A page is short if a node reaches its limit before the last match, which becomes more likely
+    with more nodes. The result is the smallest limit that keeps the probability of a short page below `short_max`,
+    and at least a standard deviation above the mean for each of its decimal places. A short page ends with a page
+    token like any other.
+
+    >>> node_limit(100, 21, 64, 3), node_limit(100, 64, 64, 1), node_limit(7, 21, 64, 3)
+    (56, 100, 7)
+    >>> node_limit(100, 41, 4096, 100), node_limit(100, 4, 4096, 1000)
+    (9, 5)
+    """
+    mean = limit * groups / groups_in_all
+    share = min(limit, ceil(mean - log10(short_max) * sqrt(mean)))
+    while share < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, share) > short_max:
+        share += 1
+    return share
+
+
+def binomial_tail(draws: int, chance: float, least: int) -> float:
+    """The probability of `least` or more successes in `draws` draws; 0 < `least` <= `draws`, 0 < `chance` < 1.
+
+    >>> round(binomial_tail(3, 0.5, 2), 6)
+    0.5
+    """
+    log_ways = lgamma(draws + 1) - lgamma(least + 1) - lgamma(draws - least + 1)
+    term = exp(log_ways + least * log(chance) + (draws - least) * log1p(-chance))
+    odds = chance / (1 - chance)
+    tail = 0.0
+    for hits in range(least, draws + 1):
+        tail += term
+        term *= (draws - hits) / (hits + 1) * odds
+        if term < NEGLIGIBLE * tail:
+            break
+    return tail

@@ -1,0 +1,203 @@
+"""Answers the query for one whole value of a unique index through the value's claim, not by all partitions (P19).
+
+The leader of the claim finds the record (transactions/local_claims.py). This module decides whether a query may go
+there, and makes of the record the page that all partitions would have given. See docs/internals/query-execution.md.
+
+Responses name the stored index, and for `query` its paths, so that clients can compute the claim's partition and send
+later lookups straight to its leader.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
+from functools import partial
+from typing import TypeAlias
+
+from ....api._internal.documents.json_texts import has_many_values
+from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
+from ....api._internal.wire.merge import NodeMatches, Page
+from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
+from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
+from ....ring.access import Right
+from ...peers.exchange import RequestLost
+from ...reading.queries import RowsDamaged, meets, projected
+from ...replication.pending import NotLeader, keys_locked
+from ...router.records import unreadable
+from ...router.router import LeaderAttempt
+from ...runtime.slices import with_pauses
+from ...statemachine.encoding import value_in_row
+from ...statemachine.query_spec import QuerySpec
+from ...storage.keyspace import END, Bounds, escape, leading_fields
+from ...transactions.claims import group_of_claim
+from ...transactions.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
+from ..planning.partitions import Reading
+from ..planning.plans import Plan, probe_of
+from ..planning.request_filters import filter_in_time
+from .explanations import explain_gathering, explained
+from .pipeline_types import Asking, Found, Selection
+from .scatter_gather import Coverage, GatheredPage
+
+COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
+"""With more, most are those of dropped indexes, and all are forgotten."""
+
+UNANSWERED_MAX = 3
+"""Then the only copy of the claim is damaged, or its leader is of version 0.3.0, which gives no reason."""
+
+Told: TypeAlias = Holder | RingholdError | None
+"""What the leader of a claim says: the holder, an error that may pass, or nothing."""
+
+
+class UniqueLookups:
+    """The lookups of one gateway."""
+
+    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims) -> None:
+        self._coverage = coverage
+        self._router = coverage.router
+        self._local_claims = local_claims
+        self._large_turn = asyncio.Lock()
+        self._complete_ids: set[int] = set()
+        """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
+
+    async def look_up(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
+        """None if all partitions must be asked. They also give the error, if there is one."""
+        plan, sees_all = selection.plan, asking.sees_all
+        assert plan.definition is not None, "only a declared index has claims"
+        value = stored_value(plan.spec.source.bounds, len(plan.definition.fields))
+        began_at = self._router.clock.now()
+        if (holder := await self.holder_of(value, selection, asking)) is None:
+            return None
+        row = await self.as_match(holder.key, holder.row, spec, asking.deadline) if holder.key else None
+        matches = [] if row is None else [(value + holder.key, row)]
+        found = Found(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
+        if asking.explains:
+            found.explanation = explained(selection)
+            found.explanation.route = found.explanation.ROUTE_CLAIM
+            found.explanation.partitions = holder.partitions
+            if sees_all:  # the leader of the claim has done all the work
+                elapsed_s = self._router.clock.now() - began_at
+                work = GatheredPage(is_stale=False, answers=[NodeMatches(matches, False, found.examined)])
+                group = group_of_claim(escape(spec.source.index.encode()) + value, asking.topology.partitions)
+                work.sources = [(self._router.pick_target(group), holder.partitions, elapsed_s)]
+                explain_gathering(found.explanation, work, asking.topology, elapsed_s)
+        return found
+
+    async def holder_of(self, value: bytes, selection: Selection, asking: Asking) -> Holder | None:
+        """Among the keys that the user may read. Returns and raises as `_holder`."""
+        plan, user, names = selection.plan, asking.user, selection.claim_names
+        prefixes = () if user is None or asking.sees_all else tuple(user.prefixes[Right.READ])
+        if not asking.sees_all and not prefixes:
+            return None
+        ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in names}
+        lookup = Lookup(escape(plan.spec.source.index.encode()) + value, ids, prefixes)
+        group = group_of_claim(lookup.entry, asking.topology.partitions)
+        return await self._holder(group, lookup, names, plan, asking.deadline)
+
+    async def as_match(self, key: bytes, row: bytes, spec: QuerySpec, deadline: float) -> bytes | None:
+        """The row cut to the chosen fields. None unless the record passes the test."""
+        test, result = spec.test, spec.result
+        try:
+            if not key.startswith(test.key_prefixes or b"") or (test.where and not meets(0, row, test.where)):
+                return None
+        except RowsDamaged as error:  # a row that another node has sent
+            raise unreadable("the record", error) from error
+        wanted = test.filter
+        if wanted is not None and wanted.equality is not None and not result.fields:
+            _, is_match, _ = wanted.test_at_once(value_in_row(row))
+            if is_match is not None:
+                return row if is_match else None
+        needs_memory = (wanted is not None or result.fields) and has_many_values(row)
+        async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
+            left_s = deadline - self._router.clock.now()
+            if wanted is not None and not await filter_in_time(wanted.matches_sliced(value_in_row(row), key), left_s):
+                return None
+            if result.fields and result.with_records:
+                ((_, row),) = await with_pauses(projected([(key, row)], result.fields))
+        return row
+
+    async def _holder(
+        self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
+    ) -> Holder | None:
+        """None if the claim can't be read. Raises as `Coverage.gather`, and KeysLocked.
+
+        All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
+        """
+        ids = [each.id for each in plan.declared.values()]
+
+        async def confirm() -> None:
+            """Raises unless each partition has the indexes of the query ready."""
+            await self._coverage.gather(plan.groups, probe_of(names, plan.declared), Reading(), deadline)
+
+        failures = unanswered = 0
+        while True:
+            if self._complete_ids.issuperset(ids):
+                found = await self._find(group, lookup, deadline)
+                if isinstance(found, Holder):
+                    return found
+                if found is None:
+                    # During a rebuild the leader can't tell whether all partitions still claim values for the index.
+                    # They have done so until now if they all have it afterwards.
+                    found = await self._find(group, lookup.for_any_catalog(), deadline)
+                await confirm()
+                if isinstance(found, Holder):
+                    return found
+            else:
+                found = await self._learn_complete(group, lookup.for_any_catalog(), ids, confirm, deadline)
+                if self._complete_ids.issuperset(ids):
+                    continue
+            unanswered += found is None
+            if unanswered == UNANSWERED_MAX:
+                return None
+            if not await self._router.retry_policy.pause(failures, deadline):
+                raise found if isinstance(found, RingholdError) else keys_locked()
+            failures += 1
+
+    async def _learn_complete(
+        self, group: int, lookup: Lookup, ids: Sequence[int], confirm: Callable[[], Awaitable[None]], deadline: float
+    ) -> Told:
+        """Note the indexes as complete if they are. Returns the last answer of the leader, and raises as `confirm`.
+
+        The partition of a claim may have finished its build while another has not yet claimed the value.
+
+        Partitions answer at different moments, between which a build could fail and begin again, also where it was
+        ready. It begins again only when all partitions have the catalog that tells of the failure. So their answers
+        hold together if the partition of the claim has kept its catalog from before the first until after the last.
+        """
+        before = await self._find(group, lookup, deadline)
+        await confirm()
+        if not isinstance(before, Holder):
+            return before
+        after = await self._find(group, lookup, deadline)
+        if isinstance(after, Holder) and after.catalog_version == before.catalog_version:
+            if len(self._complete_ids) > COMPLETE_IDS_MAX:
+                self._complete_ids.clear()
+            self._complete_ids.update(ids)
+        return after
+
+    async def _find(self, group: int, lookup: Lookup, deadline: float) -> Told:
+        """Asks the leader of the claim. Leaves half of the time for asking all partitions."""
+        router = self._router
+        until = (router.clock.now() + deadline) / 2
+        try:
+            if router.groups.has_read_lease(group):
+                return await self._local_claims.find(group, lookup, until)
+            local = partial(self._local_claims.find, group, lookup, until)
+            return await router.call_leader(group, until, lambda _: local(), partial(self._find_at, lookup))
+        except NotLeader:
+            return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has lost its leader")
+        except (Unavailable, Overloaded) as error:
+            return error
+        except RingholdError:  # damage, which the partitions report if it concerns the answer
+            return None
+
+    async def _find_at(self, lookup: Lookup, leader: LeaderAttempt) -> Holder | None:
+        sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
+        reply = await leader.send(Request(lookup=sent))
+        if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
+            raise RequestLost("the reply has no valid result of a lookup")
+        found = reply.lookup
+        return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
+
+
+def stored_value(bounds: Bounds, fields: int) -> bytes:
+    """The one value within the bounds, as a pair begins with it. The range of a compound one is that of a prefix."""
+    return (leading_fields(bounds.start, fields) if fields > 1 else bounds.start.partition(END)[0]) + END

@@ -1,0 +1,135 @@
+"""Plans a query by the catalog that this gateway has last seen, and again if a partition knows better.
+
+Each partition checks what was assumed, so a page never mixes partitions that disagree, and the cache needs no expiry.
+See docs/internals/query-execution.md.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol, TypeVar
+
+from ....api._internal.indexes.index_definitions import IndexDefinition
+from ....api.errors import Reason, RingholdError, error_for
+from ....api.limits import Limits
+from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
+from ....ring.topology import Topology
+from ...reading.assumed_indexes import CatalogDiffers
+from ...statemachine.query_spec import QuerySpec
+from .criteria_planning import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
+from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPlanning
+from .partitions import Reading
+from .plans import KnownCatalog, Plan, Probe
+
+Answer = TypeVar("Answer")
+Planned = TypeVar("Planned")
+Planned_co = TypeVar("Planned_co", covariant=True)
+
+PLANS_MAX = 48
+"""Each further plan of a call follows a change of the catalog, or leaves out one more of the indexes on a key."""
+
+NO_RIGHTS = Permissions("", {Right.READ: ()})
+
+
+class Planning(Protocol[Planned_co]):
+    """Makes the plans of one call."""
+
+    async def plan(self, catalog: KnownCatalog) -> Planned_co:
+        """Raises RingholdError if the call can't be served by that catalog."""
+
+    def probe_for(self, error: RingholdError) -> Probe | None:
+        """What to ask before the call fails, if the error may only be due to an outdated catalog."""
+
+    def learn(self, sent: KnownCatalog, newest: KnownCatalog, /) -> KnownCatalog:
+        """A partition has `sent` its catalog for an answer. Returns that of the next plan. Raises INDEX_NOT_READY."""
+
+
+class PartitionReader(Protocol):
+    """What the planner needs to send a `Probe`."""
+
+    @property
+    def limits(self) -> Limits: ...
+
+    def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float, /) -> Awaitable[object]:
+        """Raises CatalogDiffers if a partition disagrees with what the query assumes."""
+
+
+class Planner:
+    """Has the newest catalog that one gateway has seen.
+
+    Its methods return the answer to a plan that all partitions agree with: `answer` is called again with another plan
+    if it raises CatalogDiffers. They raise InvalidRequest, Unsupported, INDEX_NOT_READY, and as `answer`.
+    """
+
+    def __init__(self, coverage: PartitionReader) -> None:
+        self._coverage = coverage
+        self._catalog = KnownCatalog(GroupCatalog())
+
+    def run(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        answer: Callable[[Plan], Awaitable[Answer]],
+        user: Permissions | None = None,
+    ) -> Awaitable[Answer]:
+        """For a page of a query that names its indexes."""
+        planning = PagePlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        return self._until_agreed(planning, answer, deadline)
+
+    def run_selection(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        answer: Callable[[Plan], Awaitable[Answer]],
+        user: Permissions | None,
+    ) -> Awaitable[Answer]:
+        """For what such a query selects, whatever its `page_token`, `explain`, `consistency` and `allow_partial`."""
+        planning = SelectionPlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        return self._until_agreed(planning, answer, deadline)
+
+    def run_criteria(
+        self,
+        criteria: queries_pb2.Criteria,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        answer: Callable[[QueryPlan], Awaitable[Answer]],
+        *,
+        preferences: Preferences = NO_PREFERENCES,
+    ) -> Awaitable[Answer]:
+        """For a query that leaves the index to the gateway. The user may read all keys with its prefix."""
+        planning = CriteriaPlanning(
+            criteria=criteria, topology=topology, limits=self._coverage.limits, user=user, preferences=preferences
+        )
+        return self._until_agreed(planning, answer, deadline)
+
+    async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
+        """The id and the definition of an index in all partitions; None if it is not declared."""
+
+        async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
+            await self._coverage.gather(plan.groups, plan.spec, Reading(), deadline)
+            return None if plan.definition is None else (plan.declared[name].id, plan.definition)
+
+        planning = DeclarationPlanning(name=name, topology=topology, limits=self._coverage.limits, user=NO_RIGHTS)
+        return await self._until_agreed(planning, confirm, deadline)
+
+    async def _until_agreed(
+        self, planning: Planning[Planned], answer: Callable[[Planned], Awaitable[Answer]], deadline: float
+    ) -> Answer:
+        catalog = self._catalog
+        for _ in range(PLANS_MAX):
+            try:
+                try:
+                    return await answer(await planning.plan(catalog))
+                except RingholdError as error:
+                    if (probe := planning.probe_for(error)) is not None:
+                        await self._coverage.gather(probe.groups, probe.spec, probe.reading, deadline)
+                    raise
+            except CatalogDiffers as differs:
+                sent = KnownCatalog(differs.catalog)
+            if sent.version >= self._catalog.version:
+                self._catalog = sent
+            catalog = planning.learn(sent, self._catalog)
+        raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")

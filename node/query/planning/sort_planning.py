@@ -1,0 +1,125 @@
+"""Plans the sort of a query whose order no index gives. Leaders carry it out (leader/sorting.py).
+
+A field takes the conversion and the default of the indexes on the prefix, if they agree. The token names that index, so
+a new index does not disturb a running query. An array sorts by its first value within the filter's bounds. Fields that
+run against the direction of the first have their bytes inverted.
+
+The gateway itself sorts the records of several unique values, because only a claim reliably finds a moving value. If
+that takes several reads, it starts again when it meets a record twice or a key walk finds one that it lacks (P4).
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from ....api._internal.indexes.conversions import Conversion
+from ....api._internal.indexes.index_fields import IndexField
+from ....api._internal.wire.page_token import invalid_token
+from ....api.errors import Reason, RingholdError, error_for
+from ....api.limits import Limits
+from ....ring.feature_levels import SORT_LEVEL
+from ...statemachine.query_spec import Sorting
+from .index_choice import Order, is_sorted_by
+from .plans import KnownIndex
+from .sort_indexes import reads_alike
+
+AS_WRITTEN = 0
+"""In `read_by`: no index says how to read the field."""
+
+
+class SortOptions(NamedTuple):
+    """The caller accepts a sort. A page token has given `read_by`, and a model `fields`, as its objects read them."""
+
+    read_by: Sequence[int] = ()
+    fields: Sequence[IndexField] = ()
+    may_use_index: bool = False
+    """Whether an index may supply the records that have a value (sort_indexes.py)."""
+
+
+class PlannedSort(NamedTuple):
+    """`refusal` says why no index gives the order. `read_by` has for each field the index that it is read like."""
+
+    sorting: Sorting
+    read_by: tuple[int, ...]
+    refusal: RingholdError | None
+    scans_unasked: bool = False
+    """Whether it scans for the matches that its index lacks, although the caller has not allowed a scan."""
+
+    def with_remedy(self, error: RingholdError) -> RingholdError:
+        """For the error of a sort that is beyond its limits."""
+        if self.refusal is None:
+            message = f"{error.message}. An index now provides the order: restart the query"
+            return error_for(error.reason, message, error.details)
+        message = f"{error.message}: {self.refusal.message}"
+        return error_for(self.refusal.reason, message, {**self.refusal.details, **error.details})
+
+
+def is_for_lack_of_index(chosen: object) -> bool:
+    return isinstance(chosen, RingholdError) and chosen.reason in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY)
+
+
+def planned_sort(
+    order: Order, options: SortOptions, indexes: Sequence[KnownIndex], limits: Limits, refusal: object
+) -> PlannedSort | RingholdError:
+    """`indexes` are those that cover the records. Returns the error that a newer catalog might not give.
+
+    Raises InvalidRequest.
+    """
+    if options.read_by and len(options.read_by) != len(order.fields):
+        raise invalid_token("the page token belongs to a different sort order")
+    read_by = []
+    fields: dict[IndexField, bool] = {}  # two spellings of a field may turn out to be the same
+    for place, written in enumerate(order.fields):
+        if not options.fields:
+            known = _readings(written, indexes)
+        elif options.may_use_index or options.read_by:
+            known = _typed_readings(options.fields[place], indexes)
+        else:
+            known = {}
+        if options.read_by:
+            chosen = options.read_by[place]
+        else:
+            chosen = min(known) if len(set(known.values())) == 1 else AS_WRITTEN
+        if chosen != AS_WRITTEN and chosen not in known:
+            return invalid_token("an index of the page token has been dropped or changed: restart the query")
+        read_by.append(chosen)
+        field = known.get(chosen, options.fields[place] if options.fields else written)
+        fields.setdefault(field, place in order.inverted)
+    inverted = frozenset(place for place, is_inverted in enumerate(fields.values()) if is_inverted)
+    sorting = Sorting(tuple(fields), inverted, order.descending, limits.sort_examined_max)
+    return PlannedSort(sorting, tuple(read_by), refusal if isinstance(refusal, RingholdError) else None)
+
+
+def _readings(written: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, IndexField]:
+    """An order by `created` must not depend on whether the index that reads it as a time serves the filter (P19).
+
+    A partial index says nothing of the records outside of it.
+    """
+    whole = [each for each in indexes if each.definition.filter is None]
+    return {each.token_id: it for each in whole for it in each.definition.fields[::-1] if is_sorted_by(written, it)}
+
+
+def _typed_readings(field: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, IndexField]:
+    """A model sorts dates and UUIDs as strings. Its indexes convert them, which keeps the order but not the pairs."""
+    typed = [] if field.conversion else [replace(field, conversion=it) for it in (Conversion.DATE, Conversion.UUID)]
+    whole = [each for each in indexes if each.definition.filter is None]
+    return {each.token_id: it for each in whole for it in typed if reads_alike(it, each.definition.fields[0])}
+
+
+def without_source(refusal: object, of_source: RingholdError) -> RingholdError:
+    """The error of a query for which no index gives the order, and none finds the records to sort."""
+    if of_source.reason != Reason.INDEX_NEEDED or not isinstance(refusal, RingholdError):
+        return of_source
+    if refusal.reason != Reason.INDEX_NEEDED:
+        return refusal
+    message = f"no index finds the records to sort: give allow_scan to read them all. Also, {refusal.message}"
+    return error_for(refusal.reason, message, refusal.details)
+
+
+def before_sorts(refusal: RingholdError) -> RingholdError:
+    """The error keeps its reason, by which clients know to try another index."""
+    if refusal.reason != Reason.INDEX_NEEDED:
+        return refusal
+    return error_for(
+        refusal.reason, f"nodes sort from feature level {SORT_LEVEL} on, and {refusal.message}", refusal.details
+    )

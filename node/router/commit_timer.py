@@ -1,0 +1,55 @@
+"""Ends the waits for commits on this node that take too long. One timer serves all, because almost none does."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from math import inf
+
+from ..peers.exchange import WORKING_CHECK_S, RequestLost
+from ..replication.pending import Applied
+
+INTERVAL_S_MIN = 0.005
+"""Each run visits all waits. So a wait may last this much longer than its timeout."""
+
+
+class CommitTimer:
+    """A wait lasts for its timeout, and then for up to its overtime while this node `leads` the group."""
+
+    def __init__(self, leads: Callable[[int], bool]) -> None:
+        self.waits: dict[asyncio.Future[Applied], tuple[int, float, float]] = {}
+        """The group, the time of the next check and the deadline of each outcome. Its caller removes it."""
+        self._leads = leads
+        self._timer: asyncio.TimerHandle | None = None
+        self._due_at = inf
+
+    def add(self, outcome: asyncio.Future[Applied], group: int, timeout_s: float, overtime_s: float) -> None:
+        loop = outcome.get_loop()
+        check_at = loop.time() + timeout_s
+        self.waits[outcome] = group, check_at, check_at + overtime_s
+        if check_at < self._due_at:
+            self._run_at(loop, check_at)
+
+    def _run_at(self, loop: asyncio.AbstractEventLoop, due_at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._due_at, self._timer = due_at, loop.call_at(due_at, self._run, loop)
+
+    def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        now, self._timer, self._due_at = max(loop.time(), self._due_at), None, inf
+        for outcome, (group, check_at, deadline) in self.waits.items():
+            if now < check_at:
+                continue
+            if now < deadline and self._leads(group):
+                self.waits[outcome] = group, min(deadline, now + WORKING_CHECK_S), deadline
+            else:
+                time_out([outcome])
+        self.waits = {outcome: wait for outcome, wait in self.waits.items() if not outcome.done()}
+        if self.waits:
+            earliest = min(check_at for _, check_at, _ in self.waits.values())
+            self._run_at(loop, max(earliest, now + INTERVAL_S_MIN))
+
+
+def time_out(pending: Iterable[asyncio.Future[Applied]]) -> None:
+    """End the wait for commits on this node. The commands stay in the log, so their outcome is unknown."""
+    for outcome in pending:
+        if not outcome.done():
+            outcome.set_exception(RequestLost("no commit in time"))

@@ -1,0 +1,739 @@
+"""Sends each operation to the leader of its group, on this node or another one, and retries until the deadline.
+
+An attempt lasts while its node is reachable and leads the group, because a retry would only add to that node's load.
+If it found no leader, the next attempt goes to another replica. After an attempt that may have reached a leader, the
+outcome of a mutation is unknown until the log provides it. The router therefore retries the same command with the same
+request_id until it has an outcome (P3). Reads without a lease use ReadIndex, as in etcd.
+"""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
+
+from ...api._internal.proximity import Proximity
+from ...api.errors import DataLoss, Reason, RingholdError, Unavailable
+from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
+from ..peers.exchange import WORKING_CHECK_S, Exchange, PackedOutcome, PackedRow, RequestLost, RequestNotSent
+from ..replication.commit_stages import CommitStages
+from ..replication.groups import Groups, ReadMustWait
+from ..replication.liveness import Liveness
+from ..replication.pending import (
+    AnchorOutOfRange,
+    Applied,
+    DiskFullForNow,
+    KeysLocked,
+    LeadershipLost,
+    Mispredicted,
+    NotLeader,
+    ReadAnswer,
+)
+from ..replication.proposals import Proposals
+from ..statemachine.cost import UNCHARGED_BYTES_MAX
+from ..statemachine.dedupe import DEDUPE_WINDOW_MS
+from ..statemachine.encoding import Verdict
+from ..statemachine.operations import Command
+from .commit_timer import CommitTimer
+from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
+from .leader_cache import IsReachable, LeaderCache
+from .lost_groups import no_healthy_replica
+from .outcomes import check_room
+from .request_timing import Journey, Journeys, has_result, slowest_stages, stages_in
+from .retries import Attempts, RetryPolicy, isolated_error
+
+COMMANDS_PER_REQUEST_MAX = 64
+"""Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""
+
+PACKED_COMMAND_BYTES_MAX = 4 * 1024
+"""A larger command gains nothing by being packed with others."""
+
+Answer = TypeVar("Answer")
+
+
+class LocalAttempt(msgspec.Struct, frozen=True):
+    """An attempt on this node: the command is in the log's open entry, and the `CommitTimer` ends the attempt."""
+
+    future: asyncio.Future[Applied]
+
+
+class RemoteAttempt(msgspec.Struct, frozen=True):
+    """An attempt on another node. `position` is the position of the outcome in the reply."""
+
+    future: asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]
+    position: int
+
+
+Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
+"""A running attempt, or the error that prevented it from starting."""
+
+
+@dataclass(slots=True)
+class Proposal:
+    """A command and its latest attempt, which went to `target`.
+
+    `has_gateway_anchor`: the anchor was chosen by the gateway, not by the client, so that it may be replaced.
+    """
+
+    group: int
+    command: Command
+    deadline: float
+    has_gateway_anchor: bool
+    target: str
+    attempt: Attempt = field(init=False)
+
+
+class FailedAttempt(msgspec.Struct, frozen=True):
+    """The first attempt of a command, which began at `began_at` and has ended without an outcome."""
+
+    proposal: Proposal
+    failure: Exception
+    began_at: float
+
+
+class LeaderAttempt(msgspec.Struct, frozen=True):
+    """An attempt of `Router.call_leader` on another node."""
+
+    router: "Router"
+    node_id: str
+    group: int
+    timeout_s: float
+    deadline: float
+
+    async def send(self, request: Request) -> Reply:
+        """Raises as `Router.request`."""
+        group = self.group
+        return await self.router.request(self.node_id, group, request, self.timeout_s, self.deadline, led=(group,))
+
+
+class ClaimsNeeded(RingholdError):
+    """A command would give a record a new entry in a unique index, so it must go on with a coordinator.
+
+    `verdict` lists the entries. `earlier_doubt` is the error to report if an earlier attempt may still be applied.
+    """
+
+    def __init__(self, proposal: Proposal, verdict: Applied) -> None:
+        super().__init__(Reason.UNKNOWN, "the command needs claims")
+        self.proposal = proposal
+        self.verdict = verdict
+        self.earlier_doubt: RingholdError | None = None
+
+
+class Router:
+    """Routes reads and commands by group. Raises the errors of api/errors.py."""
+
+    def __init__(
+        self,
+        *,
+        groups: Groups,
+        proposals: Proposals,
+        liveness: Liveness,
+        proximity: Proximity,
+        exchange: Exchange,
+        retry_policy: RetryPolicy,
+        rng: random.Random,
+    ) -> None:
+        self.node_id = groups.node_id
+        self.clock = retry_policy.clock
+        self.leader_cache = LeaderCache()
+        self.journeys = Journeys()
+        self.retry_policy = retry_policy
+        self.groups = groups
+        self.proposals = proposals
+        self._liveness = liveness
+        self._proximity = proximity
+        self._exchange = exchange
+        self._rng = rng
+        self._commit_timer = CommitTimer(self._leads)
+        self._charge: Callable[[str, int], None] | None = None
+
+    def report_changes_to(self, charge: Callable[[str, int], None]) -> None:
+        """Have the name of a user passed to `charge`, with the bytes that a command has changed beyond its size."""
+        self._charge = charge
+
+    def report_changes(self, command: Command, applied: Applied) -> None:
+        """Only the leader knows the entries that a command derives, and the records that it rewrites or deletes."""
+        further_bytes = applied.changed_bytes - len(command.operations)
+        if self._charge is not None and command.owner and further_bytes > UNCHARGED_BYTES_MAX:
+            self._charge(command.owner.decode(), further_bytes)
+
+    async def read(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
+        """Read rows of one group, linearizably. Raises DataLoss, and Unavailable if no leader answers in time.
+
+        With `bytes_max`, the answer may have only the first rows: see `Groups.read`.
+        """
+        if self.groups.is_leader(group) and not self.groups.cold_rows(group, keys):
+            try:
+                return self.groups.read(group, keys, bytes_max)
+            except (NotLeader, ReadMustWait):
+                pass  # it has no lease, or a row is damaged or locked: an attempt waits, or finds the next leader
+        attempts: Attempts | None = None  # almost every read succeeds at once, and needs none
+        began_at = self.clock.now()
+        while True:
+            leader = self.pick_target(group)
+            timeout_s = self.retry_policy.timeout_s(deadline) if attempts is None else attempts.timeout_s()
+            try:
+                if leader == self.node_id:
+                    read = partial(read_waiting, self.groups, group, keys, bytes_max)
+                    return await self.attempt_here(group, read, timeout_s, deadline)
+                reply = await self._send_read(leader, group, keys, bytes_max, timeout_s, deadline)
+                answer = answer_in(reply, group, keys, bytes_max)
+                self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
+                return answer
+            except (*UNANSWERED, Unavailable, KeysLocked) as error:
+                attempts = attempts or self._attempts(group, deadline)
+                attempts.target = leader
+                await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
+            finally:
+                if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+                    self.journeys.note(deadline, Journey(leader, took_s, CommitStages()))
+
+    def _send_read(
+        self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
+    ) -> Awaitable[Reply | PackedRow]:
+        """A read of one key is packed with others."""
+        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline)
+        if len(keys) == 1 and not bytes_max and self._may_pack(leader, deadline):
+            is_working = partial(self.is_working, leader, (group,))
+            return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
+        request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
+        if self.journeys.traceparents:
+            self.journeys.prepare(request, deadline)
+        return self._send(leader, request, timeout_s, overtime_s, (group,))
+
+    def _may_pack(self, leader: str, deadline: float) -> bool:
+        """A call needs a request of its own if it is traced, or may need a relay."""
+        is_traced = deadline in self.journeys.traceparents
+        return not is_traced and self._is_connected(leader) and not self._liveness.is_isolated
+
+    async def call_leader(
+        self,
+        group: int,
+        deadline: float,
+        local: Callable[[float], Awaitable[Answer]],
+        remote: Callable[[LeaderAttempt], Awaitable[Answer]],
+    ) -> Answer:
+        """Call the leader of a group, and wait while it works. The call may be retried.
+
+        If this node leads, `local` gets the time that it may take. Otherwise `remote` sends the request.
+        Raises Unavailable if no leader answers in time, and the errors of the call itself.
+        """
+        attempts = self._attempts(group, deadline)
+        while True:
+            leader = attempts.target = self.pick_target(group)
+            try:
+                if leader == self.node_id:
+                    return await self.attempt_here(group, local, attempts.timeout_s(), deadline)
+                return await remote(LeaderAttempt(self, leader, group, attempts.timeout_s(), deadline))
+            except (*UNANSWERED, Unavailable) as error:
+                await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
+
+    async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
+        """Read rows from the replica on this node, or from the nearest other replica that answers.
+
+        Raises Unavailable if none answers in time, and DataLoss if all of them answer that they have no healthy
+        replica.
+        """
+        attempts = self._attempts(group, deadline)
+        while True:
+            failures: dict[str, Exception] = {}
+            for replica in chain([self.node_id], self.other_replicas(group)):
+                try:
+                    if replica == self.node_id:
+                        await warm_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
+                        return self.groups.read_stale(group, keys, bytes_max)
+                    request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
+                    reply = await self.request(replica, group, request, attempts.timeout_s(), deadline)
+                    answer = reply.read
+                    behind_ms = answer.behind_ms if answer.HasField("behind_ms") else None
+                    return ReadAnswer(rows_in(reply, keys, bytes_max), answer.term, answer.log_time_ms, behind_ms)
+                except (*UNANSWERED, DataLoss, Unavailable) as error:
+                    failures[replica] = error
+            # Only if all of them say so: one that has not answered may be healthy.
+            if all(
+                isinstance(each, DataLoss) or (isinstance(each, NotLeader) and each.is_replica_lost)
+                for each in map(failures.get, self.leader_cache.replicas(group))
+            ):
+                losses = (failure for failure in failures.values() if isinstance(failure, DataLoss))
+                raise next(losses, no_healthy_replica([group]))
+            if self._liveness.is_isolated:
+                raise isolated_error("no replica was read")
+            if any(isinstance(each, RequestLost) for each in failures.values()):
+                attempts.record_unanswered()  # all replicas may be slow
+            if not await attempts.pause():
+                raise attempts.no_replica_error() from failures.popitem()[1]
+
+    def other_replicas(self, group: int, preferred: Container[str] = ()) -> Iterator[str]:
+        """The other nodes for a stale read: the nearest first, and the unreachable last. `preferred` breaks ties."""
+        others = [node for node in self.leader_cache.replicas(group) if node != self.node_id]
+        self._rng.shuffle(others)  # spreads the load, because the sort is stable
+        near = self._proximity.nearest([node for node in others if self._is_connected(node)])
+        yield from sorted(others, key=lambda it: (not self.is_reachable(it), it not in near, it not in preferred))
+
+    @property
+    def is_isolated(self) -> bool:
+        """See `Liveness.is_isolated`."""
+        return self._liveness.is_isolated
+
+    def is_cut_off(self) -> bool:
+        """See `Liveness.is_cut_off`."""
+        return self._liveness.is_cut_off
+
+    def is_reachable(self, node_id: str) -> bool:
+        """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
+        return self._is_connected(node_id) or self._relay_to(node_id) is not None
+
+    def is_working(self, node_id: str, groups: Iterable[int]) -> bool:
+        """Whether a slow attempt at another node should go on: the node is reachable, and still leads the groups.
+
+        A node with a hung disk sends heartbeats, but they refuse leadership. That also tells a gateway that has no
+        replica of the groups, and so would not hear of their new leaders.
+        """
+        if not self.is_reachable(node_id) or self._liveness.refuses_leadership(node_id):
+            return False
+        cached = map(self.leader_cache.get, groups)
+        return all(each.leader == node_id or each.learned_at is None for each in cached)
+
+    def _leads(self, group: int) -> bool:
+        # A later term in the cache shows that this node was deposed, and does not know it yet.
+        return self.groups.is_leader(group) and self.groups.term(group) >= self.leader_cache.get(group).term
+
+    async def attempt_here(
+        self, group: int, work: Callable[[float], Awaitable[Answer]], timeout_s: float, deadline: float
+    ) -> Answer:
+        """Run `work` with the time until the deadline. After `timeout_s`, raises RequestLost unless this node leads."""
+        loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            if self._leads(group):
+                timer = loop.call_later(WORKING_CHECK_S, check)
+            else:
+                scope.reschedule(loop.time())
+
+        timer = loop.call_later(timeout_s, check)
+        try:
+            async with asyncio.timeout(None) as scope:
+                return await work(timeout_s + self.retry_policy.overtime_s(timeout_s, deadline))
+        except TimeoutError as error:
+            raise RequestLost("this node has not answered as the leader in time") from error
+        finally:
+            timer.cancel()
+
+    def _is_connected(self, node_id: str) -> bool:
+        """Whether a node is this one, or has a session and exchanges heartbeats. One that hangs keeps its session."""
+        return node_id == self.node_id or (
+            self._exchange.is_connected(node_id) and self._liveness.is_peer_alive(node_id)
+        )
+
+    def _relay_to(self, node_id: str) -> str | None:
+        """A connected node that follows the given one and so can reach it. None if none is known."""
+        relay = self.leader_cache.relay_to(node_id)
+        is_usable = relay is not None and relay != self.node_id and self._is_connected(relay)
+        return relay if is_usable else None
+
+    def _detours_to(self, group: int) -> list[str]:
+        """The connected nodes, if none of them has a replica of the group. Any of them may reach its leader."""
+        if any(node != self.node_id and self._is_connected(node) for node in self.leader_cache.replicas(group)):
+            return []
+        return list(filter(self._exchange.is_connected, self._liveness.live_peers()))
+
+    def pick_target(self, group: int, is_reachable: IsReachable | None = None) -> str:
+        """Choose the target of the next attempt: this node if it is the leader, else the cached leader, if reachable.
+
+        If the cached leader is unreachable, the next replica is chosen. `is_reachable`: a caller with many groups can
+        pass a cached function.
+        """
+        is_reachable = is_reachable or self.is_reachable
+        if self._leads(group):
+            return self.node_id
+        cached = self.leader_cache.get(group)
+        if is_reachable(cached.leader):
+            return cached.leader
+        if not self._detours_to(group):
+            self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
+        elif cached.learned_at is None:  # the rotation prefers this node's replica, so it would skip some others
+            self.leader_cache.follow_redirect(group, self._rng.choice(self.leader_cache.replicas(group)), cached.term)
+        return self.leader_cache.leader(group)
+
+    def record_refusals(self, node: str, leaders: Mapping[int, str | None]) -> None:
+        """Record the leaders that `node` named for the groups it refused, unless the cached leader has changed."""
+        for group, leader in sorted(leaders.items()):
+            cached = self.leader_cache.get(group)
+            if cached.leader != node:  # another request has learned something newer
+                continue
+            self.leader_cache.record_relay(leader, node, self.is_reachable)
+            if not self.leader_cache.follow_redirect(group, leader, cached.term):
+                self.leader_cache.mark_unreachable(group, node, self.is_reachable)
+
+    async def propose(self, group: int, command: Command, deadline: float) -> Applied:
+        """Run a command, with as many attempts as the deadline allows, and return its outcome.
+
+        A command without an anchor gets one here. All attempts that may have been applied use the same anchor.
+
+        Raises Unavailable or Overloaded if nothing was applied, InDoubt if the outcome is unknown, and InvalidRequest.
+        A command that resolves a request never raises InDoubt, because it can be retried. One that writes records may
+        raise ClaimsNeeded, and therefore goes through the `Submitter`.
+        """
+        proposal, began_at = self._proposal(group, command, deadline), self.clock.now()
+        timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=len(command.operations))
+        self._start_attempts(proposal.target, (proposal,), timeout_s, deadline)
+        try:
+            return await self._outcome(proposal)
+        except PEER_ERRORS as failure:
+            return await self._retry(proposal, failure)
+        finally:
+            if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+                self._note_journey((proposal,), took_s)
+
+    async def propose_many(
+        self, commands: Iterable[tuple[int, Command]], deadline: float
+    ) -> list[Applied | RingholdError]:
+        """Run commands concurrently. Returns for each what `propose` would return or raise, in the same order.
+
+        Commands that need a retry are retried concurrently after all first attempts have ended.
+        """
+        firsts = await self.attempt_many(commands, deadline)
+        failed = [each for each in firsts if isinstance(each, FailedAttempt)]
+        retried = iter(await asyncio.gather(*map(self.retry, failed)))
+        return [next(retried) if isinstance(each, FailedAttempt) else each for each in firsts]
+
+    async def attempt_many(
+        self, commands: Iterable[tuple[int, Command]], deadline: float
+    ) -> list[Applied | FailedAttempt]:
+        """Make the first attempt of each command. Those for the same node are sent in one message."""
+        proposals = [self._proposal(group, command, deadline) for group, command in commands]
+        began_at = self.clock.now()
+        by_leader: dict[str, list[Proposal]] = {}
+        for proposal in proposals:
+            by_leader.setdefault(proposal.target, []).append(proposal)
+        size_bytes = sum(len(each.command.operations) for each in proposals)
+        timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=size_bytes)
+        # These attempts end together. If one is stuck, the others must have time left to be retried alone.
+        until = deadline if len(proposals) == 1 else (began_at + deadline) / 2
+        for leader, some in by_leader.items():
+            for start in range(0, len(some), COMMANDS_PER_REQUEST_MAX):
+                self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s, until)
+        running = [each.attempt for each in proposals if not isinstance(each.attempt, Exception)]
+        all_ended = asyncio.Event()
+        call_when_done((attempt.future for attempt in running), all_ended.set)
+        try:
+            await all_ended.wait()
+        except asyncio.CancelledError:  # nobody awaits these futures, so nothing else cancels them
+            for attempt in running:
+                attempt.future.cancel()
+            raise
+        if proposals and (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
+            self._note_journey(proposals, took_s)
+        return [await self._first_outcome(proposal, began_at) for proposal in proposals]
+
+    async def retry(self, failed: FailedAttempt) -> Applied | RingholdError:
+        """Go on with a command of `attempt_many`. Returns what `propose` would return or raise."""
+        try:
+            return await self._retry(failed.proposal, failed.failure)
+        except RingholdError as error:
+            return error
+        finally:
+            if (took_s := self.clock.now() - failed.began_at) >= self.journeys.noted_from_s:
+                self._note_journey((failed.proposal,), took_s)
+
+    def _note_journey(self, proposals: Sequence[Proposal], took_s: float) -> None:
+        """Divide the time by the slowest of the last attempts. What its leader has not spent was spent on the way."""
+        local = [each.attempt.future for each in proposals if isinstance(each.attempt, LocalAttempt)]
+        replies = {each.attempt.future: each.target for each in proposals if isinstance(each.attempt, RemoteAttempt)}
+        found = [
+            (stages_in(reply.result()) if has_result(reply) else CommitStages(), leader)
+            for reply, leader in replies.items()
+        ]
+        if local:
+            found.append((slowest_stages(local), self.node_id))
+        stages, leader = max(found, key=lambda each: sum(each[0]), default=(CommitStages(), proposals[0].target))
+        # If this node leads and has no commit, it can't tell which stage is at fault.
+        forward_s = max(0.0, took_s - sum(stages)) if replies or not local or any(stages) else 0.0
+        self.journeys.note(proposals[0].deadline, Journey(leader, forward_s, stages))
+
+    def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
+        """Choose the first target. A command without an anchor gets the estimated log time of the group."""
+        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
+        if has_gateway_anchor:  # never 0, which would mean that the command has no anchor
+            command.anchor_ms = max(1, self.estimated_log_time_ms(group))
+        return Proposal(group, command, deadline, has_gateway_anchor, leader)
+
+    def estimated_log_time_ms(self, group: int) -> int:
+        """0 if it is unknown."""
+        if self.groups.is_supported_leader(group):
+            return self.groups.log_time_ms(group)
+        return self.leader_cache.get(group).log_time_at(self.clock.now())
+
+    async def _retry(self, proposal: Proposal, failure: Exception) -> Applied:
+        """Retry a command whose first attempt had no outcome. Raises the same errors as `propose`."""
+        attempts = self._attempts(proposal.group, proposal.deadline, proposal.command)
+        while True:
+            attempts.target = proposal.target
+            match failure:
+                case AnchorOutOfRange(log_time_ms=log_time_ms):
+                    # An outcome is found only under its anchor. With a new one, a command could be applied twice if an
+                    # earlier attempt may be in the log, or if the client repeats it with the anchor that it chose.
+                    if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
+                        raise attempts.anchor_error(failure) from failure
+                    proposal.command.anchor_ms = log_time_ms
+                case ClaimsNeeded():
+                    if attempts.is_outcome_unknown:
+                        failure.earlier_doubt = attempts.unless_in_doubt(failure)
+                    raise failure
+                case RingholdError() if not (is_passing(failure, proposal.command) or attempts.is_outcome_unknown):
+                    raise failure  # the next attempt would be rejected too, and no earlier one was applied
+                case _:  # a retry may succeed, or provide the outcome of an earlier attempt
+                    await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
+            proposal.target = self.pick_target(proposal.group)
+            self._start_attempts(proposal.target, (proposal,), attempts.timeout_s(), proposal.deadline)
+            try:
+                return await self._outcome(proposal)
+            except PEER_ERRORS as error:
+                failure = error
+
+    def is_hopeless(self, group: int) -> bool:
+        """Whether no further attempt can succeed from here, because this node is isolated and not the leader.
+
+        An isolated leader steps down within a second, unless it is the sole voter and needs no other node.
+        """
+        return self._liveness.is_isolated and not self.groups.is_leader(group)
+
+    def _attempts(self, group: int, deadline: float, command: Command | None = None) -> Attempts:
+        return Attempts(
+            policy=self.retry_policy,
+            leader_cache=self.leader_cache,
+            is_reachable=self._is_connected,
+            is_cut_off=self.is_cut_off,
+            group=group,
+            deadline=deadline,
+            command=command,
+        )
+
+    def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float, until: float) -> None:
+        """Start attempts on one node without waiting, so that they share a write cycle or a frame.
+
+        They wait for a working node `until` that time. If an attempt can't start, its proposal holds the error.
+        """
+        overtime_s = self.retry_policy.overtime_s(timeout_s, until)
+        if leader == self.node_id:
+            for proposal in proposals:
+                try:
+                    outcome = self.proposals.propose_request(
+                        proposal.group, proposal.command, proposal.command.encode(), None, timeout_s + overtime_s
+                    )
+                except NOT_APPENDED as error:
+                    proposal.attempt = error
+                else:
+                    self._commit_timer.add(outcome, proposal.group, timeout_s, overtime_s)
+                    proposal.attempt = LocalAttempt(outcome)
+            return
+        try:
+            reply = self._send_commands(leader, proposals, timeout_s, overtime_s)
+        except RequestNotSent as error:
+            for proposal in proposals:
+                proposal.attempt = error
+            return
+        for position, proposal in enumerate(proposals):
+            proposal.attempt = RemoteAttempt(reply, position)
+
+    def _send_commands(
+        self, leader: str, proposals: Sequence[Proposal], timeout_s: float, overtime_s: float
+    ) -> asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]:
+        """A single small command is packed with others. The steps of transactions are not, to keep their order."""
+        first = proposals[0]
+        command = first.command
+        is_plain = len(proposals) == 1 and command.step is None and len(command.operations) <= PACKED_COMMAND_BYTES_MAX
+        if is_plain and self._may_pack(leader, first.deadline):
+            is_working = partial(self.is_working, leader, (first.group,))
+            return self._exchange.propose(leader, first.group, command.encode(), timeout_s, overtime_s, is_working)
+        request = self.journeys.prepare(Request(), first.deadline)
+        groups, commands = request.propose.groups, request.propose.commands
+        for proposal in proposals:
+            groups.append(proposal.group)
+            commands.append(proposal.command.encode())
+        return self._send(leader, request, timeout_s, overtime_s, groups[:])
+
+    async def _outcome(self, proposal: Proposal) -> Applied:
+        """Wait for the outcome of the current attempt. Raises one of the PEER_ERRORS."""
+        attempt = proposal.attempt
+        if isinstance(attempt, Exception):
+            raise attempt
+        if isinstance(attempt, LocalAttempt):
+            try:
+                applied = await attempt.future
+            except LeadershipLost as error:  # as after a lost reply, the command may still be committed
+                raise RequestLost(str(error)) from error
+            finally:
+                self._commit_timer.waits.pop(attempt.future, None)
+        else:
+            applied = applied_in(await attempt.future, attempt.position, proposal.group)
+            self.leader_cache.record_reply(
+                proposal.group, proposal.target, applied.term, applied.log_time_ms, self.clock.now()
+            )
+        if applied.changed_bytes:
+            self.report_changes(proposal.command, applied)
+        if applied.outcome[0] != Verdict.APPLIED:
+            check_anchor(applied, proposal.command)
+            check_room(applied)
+            if applied.outcome[0] == Verdict.NEEDS_CLAIMS and proposal.command.step is None:
+                raise ClaimsNeeded(proposal, applied)
+        return applied
+
+    async def _first_outcome(self, proposal: Proposal, began_at: float) -> Applied | FailedAttempt:
+        try:
+            return await self._outcome(proposal)
+        except PEER_ERRORS as failure:
+            return FailedAttempt(proposal, failure, began_at)
+
+    async def request(
+        self,
+        node_id: str,
+        group: int,
+        request: Request,
+        timeout_s: float,
+        deadline: float = 0.0,
+        *,
+        led: Sequence[int] | None = None,
+    ) -> Reply:
+        """Send a request to another node and return its reply. Raises the error that the reply stands for.
+
+        With a `deadline`, a reply that is already arriving may take until then. If `led` is given, so may a node that
+        is working and leads those groups.
+        """
+        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline) if deadline else 0.0
+        reply = await self._send(node_id, request, timeout_s, overtime_s, led)
+        if reply.WhichOneof("body") == "failure":
+            raise from_failure(reply.failure, group)
+        return reply
+
+    def _send(
+        self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int] | None
+    ) -> "asyncio.Future[Reply]":
+        """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
+        if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
+            raise RequestNotSent("this node has no connection to any other node")
+        is_working = None if led is None else partial(self.is_working, node_id, led)
+        if not self._is_connected(node_id):
+            relay = self._relay_to(node_id)
+            if relay is None and led and (detours := self._detours_to(led[0])):
+                relay = self._rng.choice(detours)
+            if relay is not None:
+                relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
+                return self._exchange.request(relay, relayed, timeout_s, overtime_s, is_working)
+        return self._exchange.request(node_id, request, timeout_s, overtime_s, is_working)
+
+    async def relay(self, request: Request) -> Reply:
+        """Pass a request of another node on to the node that it names, and the reply back.
+
+        This node sends it directly or not at all, so it takes one more hop and never goes in circles. The sender learns
+        whether the request may have arrived, as if it had sent it itself. So commands still take effect once (P3).
+        """
+        target, relayed = request.relay.node_id, request.relay.request
+        if relayed.HasField("relay") or not self._is_connected(target):
+            raise RequestNotSent(f"no connection to node {target}")
+        return await self._exchange.request(target, relayed, request.timeout_ms / 1000)
+
+
+def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], object]) -> None:
+    """Call `then` when all futures are done.
+
+    It waits for one future at a time. Usually the others are done by then, because they share a write cycle or a
+    message.
+    """
+    for future in futures:
+        if not future.done():
+            future.add_done_callback(lambda _: call_when_done(futures, then))
+            return
+    then()
+
+
+def is_passing(failure: RingholdError, command: Command) -> bool:
+    """Whether another attempt of a command may succeed soon after this rejection."""
+    if isinstance(failure, KeysLocked):
+        return command.step is None or command.step.may_wait
+    return isinstance(failure, Unavailable | DiskFullForNow | Mispredicted)
+
+
+async def warm_records(groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float) -> None:
+    """Returns without a pause unless they are cold. Raises RequestLost, so that abandoned reads do not pile up."""
+    if cold_rows := groups.cold_rows(group, keys):
+        try:
+            async with asyncio.timeout(timeout_s):
+                await groups.warm(cold_rows, bytes_max)
+        except TimeoutError as error:
+            raise RequestLost("the disk has not returned the records in time") from error
+
+
+async def read_waiting(
+    groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
+) -> ReadAnswer:
+    """Read as the leader: without a lease once a majority has confirmed it, and locked records once they are unlocked.
+
+    Raises NotLeader, RequestLost, KeysLocked.
+    """
+    await warm_records(groups, group, keys, bytes_max, timeout_s)
+    try:
+        if groups.has_read_lease(group):
+            return groups.read(group, keys, bytes_max)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await groups.confirm_leadership(group)
+        except TimeoutError as error:
+            raise RequestLost("no majority has confirmed this leader in time") from error
+        return groups.read_confirmed(group, keys, bytes_max)
+    except ReadMustWait as wait:
+        return await groups.read_after(wait, group, keys, bytes_max, timeout_s)
+
+
+def answer_in(reply: Reply | PackedRow, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer:
+    """The result of a linearizable read on another node. Raises the error of a failed read."""
+    if isinstance(reply, tuple):
+        row, term, log_time_ms, versions_may_return = reply
+        return ReadAnswer([row or None], term, log_time_ms, 0, versions_may_return)
+    if reply.WhichOneof("body") == "failure":
+        raise from_failure(reply.failure, group)
+    read = reply.read
+    return ReadAnswer(rows_in(reply, keys, bytes_max), read.term, read.log_time_ms, 0, read.versions_may_return)
+
+
+def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
+    """The rows in the reply to a read. Raises RequestLost unless there is one for each key that had room."""
+    rows = reply.read.rows
+    if len(rows) != len(keys) and not (bytes_max and reply.read.has_more and len(rows) < len(keys)):
+        raise RequestLost(f"the reply has {len(rows)} rows for {len(keys)} keys")
+    return [row or None for row in rows]
+
+
+def applied_in(reply: Reply | PackedOutcome, position: int, group: int) -> Applied:
+    """Return the outcome of a command from the reply of another node. Raises the error of a failed command."""
+    if isinstance(reply, tuple):
+        if not reply[0]:
+            raise RequestLost("the reply has no outcome for the command")
+        return Applied(reply[0], reply[1], reply[2], changed_bytes=reply[3])
+    if reply.WhichOneof("body") == "failure":
+        raise from_failure(reply.failure, group)
+    answer = reply.propose
+    if position >= min(len(answer.outcomes), len(answer.terms), len(answer.log_times_ms)):
+        raise RequestLost("the reply has no outcome for the command")
+    outcome = answer.outcomes[position]
+    if not outcome:
+        raise from_failure(answer.failures[position], group)
+    changed_bytes = answer.changed_bytes[position] if answer.changed_bytes else 0
+    return Applied(outcome, answer.terms[position], answer.log_times_ms[position], changed_bytes=changed_bytes)
+
+
+def check_anchor(applied: Applied, command: Command) -> None:
+    """Raises AnchorOutOfRange if the mutations expired between their proposal and their entry. They were not applied.
+
+    This does not determine the outcome of an earlier attempt, whose record may already be deleted. For a command that
+    resolves a request, expiry is a valid outcome.
+    """
+    in_window = command.anchor_ms >= applied.log_time_ms - DEDUPE_WINDOW_MS
+    if not in_window and not command.is_resolve and applied.outcome[0] == Verdict.EXPIRED:
+        raise AnchorOutOfRange(applied.log_time_ms)

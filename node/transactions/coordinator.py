@@ -1,0 +1,459 @@
+"""Runs the attempts of a request that needs several partitions, until one is decided, and finishes its parts (P16).
+
+All that it keeps in memory only saves work: if this node fails, resolver.py of the others completes what it has begun.
+See docs/internals/transactions.md.
+
+Users take turns for the LARGE_COMMANDS_MAX slots, and commands that share an attempt use one. A command that has waited
+for half of its time gets OVERLOADED, so that none starts too late to finish.
+"""
+
+import asyncio
+import random
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import ExitStack
+from itertools import chain
+from math import inf
+from typing import Any
+
+import msgspec
+from google.protobuf.message import DecodeError
+
+from ...api.errors import InDoubt, Overloaded, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ...api.limits import KIB
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
+from ...ring.topology import SYSTEM_GROUP, Topology
+from ..replication.pending import Applied, KeysLocked
+from ..router.outcomes import raise_verdict, read_outcome
+from ..router.records import unreadable
+from ..router.router import ClaimsNeeded, Router
+from ..runtime.shared_slots import SharedSlots
+from ..runtime.supervisor import Supervisor
+from ..statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
+from ..statemachine.operations import Command, Condition
+from ..statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is_valid_decision
+from .attempts import PrepareAttempt, observe_queries
+from .claim_prediction import ClaimPredictor
+from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
+from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
+from .shared_claims import SharedClaims, sharing_sets
+from .validation import Validation
+
+STEP_S_MAX = 2.0
+"""An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
+
+SHARED_STEPS = 3
+"""Shared claims are locked, probed and decided, and get STEP_S_MAX for each. If slow nodes miss that time, each command
+runs alone, which is several times the work."""
+
+FINISH_S_MAX = 2.0
+"""For finishes that no caller waits for. Afterwards they are left to the resolvers."""
+
+SLEEP_S_MIN = 60.0
+"""A request that is overdue by this much has slept with its machine, and the caller of a local directory with it."""
+
+SMALL_COMMAND_CLAIMS_MAX = 4
+LARGE_COMMANDS_MAX = 4
+"""Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
+them a step can take long enough to lose its locks."""
+
+COMPARED_BYTES_MAX = 256 * KIB
+"""The size of one read of the records that a transaction compares."""
+
+
+class Decided(msgspec.Struct, frozen=True):
+    """The final verdict of a request, with the command that has got it. `outcome` and `decision` are in `applied`."""
+
+    command: Command
+    applied: Applied
+    outcome: Outcome
+    decision: Decision
+
+
+class Coordinator:
+    """The transactions that this node runs as their gateway. `decided` and `repeated` count attempts."""
+
+    def __init__(
+        self,
+        *,
+        router: Router,
+        predictor: ClaimPredictor,
+        topology: Callable[[], Topology],
+        supervisor: Supervisor,
+        rng: random.Random,
+        timeout_factor: float,
+    ) -> None:
+        self.decided = self.repeated = 0
+        self._router = router
+        self._predictor = predictor
+        self._topology = topology
+        self._supervisor = supervisor
+        self._rng = rng
+        self._timeout_factor = timeout_factor
+        self._running: dict[bytes, AttemptParts] = {}
+        self._keys_in_use: dict[bytes, int] = {}
+        self._large_commands = SharedSlots(LARGE_COMMANDS_MAX)
+        self._finished: dict[int, deque[bytes]] = {}
+        """By home: the attempts whose decisions the next command there may delete."""
+
+    def in_progress(self, attempts: Iterable[bytes]) -> list[bytes]:
+        """Those of the attempts that this node runs, and that are not stuck."""
+        step_s_max = STEP_S_MAX * self._timeout_factor
+        return [each for each in attempts if each in self._running and not self._running[each].is_stuck(step_s_max)]
+
+    def serve_attempts(self, request: Request) -> Reply:
+        """`in_progress` for another node."""
+        return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
+
+    async def transact(
+        self, plan: CommitPlan, deadline: float, validation: Validation | None = None
+    ) -> tuple[Outcome, int]:
+        """Return the outcome of a transaction over partitions, and the log time of its home. Raises as a mutation."""
+        while True:
+            try:
+                decided = await self._decide(plan, deadline, validation)
+                command, applied = decided.command, decided.applied
+                if decided.outcome.verdict is not Verdict.APPLIED:
+                    raise_verdict(applied, decided.outcome)
+                try:
+                    outcome = await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
+                except PartUnfinished as error:
+                    message = f"the transaction is committed, but not applied in all partitions yet: {error}"
+                    raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0], cause=error) from error
+            except InDoubt as error:
+                if not plan.is_read_only:
+                    raise
+                raise error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was read") from error
+            if not plan.is_read_only or not (outcome is None or any(each.row == b"" for each in outcome.results)):
+                break  # else a response was lost, and its rows were too large to be kept
+        if outcome is None:  # after any other error a client may send the request again with a new anchor
+            message = "the transaction is committed, but a partition no longer keeps its results"
+            raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0])
+        return outcome, applied.log_time_ms
+
+    async def run_with_claims(self, needed: ClaimsNeeded) -> Applied:
+        """Run a command of one partition whose verdict was NEEDS_CLAIMS. Raises as `Router.propose`."""
+        return await self._run_in_home(plan_claims(needed), needed.proposal.deadline)
+
+    async def run_many_with_claims(
+        self, needed: Sequence[ClaimsNeeded], deadline: float
+    ) -> list[Applied | RingholdError]:
+        """What `run_with_claims` would return or raise for each command of one request. They share their attempts."""
+        try:
+            plans = [plan_claims(each) for each in needed]
+        except RingholdError as error:
+            return [error] * len(needed)
+        sets = sharing_sets(plans, self._topology().partitions)
+        results = await asyncio.gather(*(self._run_set([plans[at] for at in each], deadline) for each in sets))
+        placed = dict(zip(chain(*sets), chain(*results), strict=True))
+        return [placed[position] for position in range(len(plans))]
+
+    async def _run_set(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
+        """Commands that share an attempt take one turn."""
+        owner, clock = plans[0].command.owner, self._router.clock
+        try:
+            if len(plans) == 1:
+                return [await self._run_in_home(plans[0], deadline)]
+            await self._take_turn(owner, deadline)
+        except RingholdError as error:
+            return [error] * len(plans)
+        # If one partition does not answer, the commands that don't need it must have time left to run alone.
+        until = clock.now() + min(SHARED_STEPS * STEP_S_MAX * self._timeout_factor, (deadline - clock.now()) / 2)
+        shared = SharedClaims(plans=plans, request_id=self._id_for_claims(), clock=clock, until=until)
+
+        async def claim() -> None:
+            await self._commit_shared(shared, deadline)
+            turn.close()  # a command that goes on alone may need a turn of its own
+
+        async def run_commands() -> list[Applied | RingholdError]:
+            return await asyncio.gather(*(self._run_sharing(plan, shared, deadline) for plan in plans))
+
+        with ExitStack() as turn:
+            turn.callback(self._large_commands.release, owner)
+            _, outcomes = await asyncio.gather(claim(), run_commands())
+        return outcomes
+
+    async def _commit_shared(self, shared: SharedClaims, deadline: float) -> None:
+        """Make the one attempt of the claims. Their finishes run beside the decisions of the commands."""
+        try:
+            decided = await self._attempt(shared.plan, shared.until, shared.prepare_claims)
+        except (TryAgain, RingholdError):  # each command now runs alone, and gets the error if it concerns it
+            shared.end(is_committed=False)
+            return
+        shared.end(is_committed=decided.outcome.verdict is Verdict.APPLIED)
+        await self._finish_for_caller(shared.plan.home, decided.decision, min(deadline, self._finish_by()))
+
+    async def _run_sharing(self, plan: CommitPlan, shared: SharedClaims, deadline: float) -> Applied | RingholdError:
+        """One attempt with the shared claims, and if that fails, further ones with claims of its own."""
+        try:
+            return (await self._attempt(plan, deadline, shared.prepare_command)).applied
+        except TryAgain:
+            self.repeated += 1
+        except RingholdError as error:
+            return error
+        finally:
+            shared.stop_waiting_for(plan)
+        await shared.ended.wait()
+        plan.shared_until = -inf  # an attempt of its own loses its locks as early as any other
+        return (await self._run_set([plan], deadline))[0]
+
+    def _id_for_claims(self) -> bytes:
+        return b"claims/" + self._rng.randbytes(16)
+
+    async def collect_claims(
+        self, home: int, entries: Iterable[bytes], deadline: float, *, suspects: Sequence[tuple[bytes, bytes]] = ()
+    ) -> dict[bytes, ProbedClaim]:
+        """Let each claim name just those of its keys and `suspects` that have the value. Raises RingholdError."""
+        command = Command(self._id_for_claims(), owner=b"")
+        wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
+        plan = CommitPlan(home=home, command=command, keys=(), wanted=wanted, suspects=suspects)
+        await self._run_in_home(plan, deadline)
+        return plan.probed_claims
+
+    async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
+        """All results are the home's. The other parts are claims."""
+        if len(plan.wanted) <= SMALL_COMMAND_CLAIMS_MAX:
+            decided = await self._decide(plan, deadline)
+            await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
+            return decided.applied
+        await self._take_turn(plan.command.owner, deadline)
+        try:
+            decided = await self._decide(plan, deadline)
+            # The finishes are half of the work, so they belong to the turn.
+            await self._finish_for_caller(plan.home, decided.decision, min(deadline, self._finish_by()))
+        finally:
+            self._large_commands.release(plan.command.owner)
+        return decided.applied
+
+    async def _take_turn(self, owner: bytes | None, deadline: float) -> None:
+        """Acquire one of `_large_commands`. Raises Overloaded."""
+        try:
+            # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
+            async with asyncio.timeout((deadline - self._router.clock.now()) / 2):
+                await self._large_commands.acquire(owner)
+        except TimeoutError:
+            message = "too many batches wait to claim the values of unique indexes; nothing was applied"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
+
+    async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
+        """Make attempts until the request has a final verdict."""
+        if plan.shares:
+            await self._predictor.predict(plan)
+        in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
+        if not in_use.keys().isdisjoint(keys):
+            plan.learn_conflict()
+        for key in keys:
+            in_use[key] = in_use.get(key, 0) + 1
+        try:
+            while True:
+                if plan.conflicts and await self._has_lost(plan, deadline):
+                    plan = plan_loss(plan)
+                plan, prepare = await observe_queries(plan, validation)
+                began_at = self._router.clock.now()
+                try:
+                    return await self._attempt(plan, deadline, prepare)
+                except TryAgain as failure:
+                    plan.predicted_claims.clear()  # it may have failed over a claim that it does not need
+                    plan.last_attempt_s = self._router.clock.now() - began_at
+                    self.repeated += 1
+                    if not await self._router.retry_policy.pause(failures, deadline):
+                        raise failure.error from None
+                    failures += 1
+        finally:
+            for key in keys:
+                if in_use[key] > 1:
+                    in_use[key] -= 1
+                else:
+                    del in_use[key]
+
+    async def _has_lost(self, plan: CommitPlan, deadline: float) -> bool:
+        """Whether one of `plan.conditions` fails. Its read waits for the transaction that is changing the record."""
+        partitions = self._topology().partitions
+        # The home comes first: it has written records, which change more often than those that are only read.
+        by_group: dict[int, list[tuple[bytes, Condition]]] = {plan.home: []}
+        for key, condition in plan.conditions:
+            by_group.setdefault(group_of_key(key, partitions), []).append((key, condition))
+        for group, conditions in by_group.items():
+            while conditions:
+                versions = await self._first_versions(group, [key for key, _ in conditions], deadline)
+                for (_, condition), version in zip(conditions, versions, strict=False):
+                    if not condition.is_met(version):
+                        return True
+                del conditions[: len(versions)]
+        return False
+
+    async def _first_versions(self, group: int, keys: Sequence[bytes], deadline: float) -> list[int]:
+        """The versions of as many records as fit into one read, and at least one. A missing record has version 0."""
+        answer = await self._router.read(group, keys, deadline, COMPARED_BYTES_MAX)
+        if not answer.rows:
+            answer = await self._router.read(group, keys[:1], deadline)
+        try:
+            return [0 if row is None else decode_row(row).version for row in answer.rows]
+        except ValueError as error:
+            raise unreadable("the record", error) from error
+
+    async def _attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
+        """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
+        router, home = self._router, plan.home
+        anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
+        topology = self._topology()
+        parts = AttemptParts(
+            plan=plan,
+            anchor_ms=anchor_ms,
+            router=router,
+            rng=self._rng,
+            deadline=deadline,
+            level=topology.feature_level,
+        )
+        self._running[parts.attempt], command = parts, None
+        try:
+            command = await prepare(plan, parts, topology)
+            assert command.step is not None
+            listed = (*command.step.decide.then.parts[:], *command.step.decide.otherwise.parts[:])
+            assert parts.has_all(listed), "a decision would commit a part that is not prepared"
+            if home in self._finished:
+                command.step.finished.extend(self._finished.pop(home))
+            applied = await router.propose(home, command, deadline)
+        except (asyncio.CancelledError, InDoubt):
+            self._take_over(self._end_attempt(home, parts, may_be_decided=command is not None))
+            raise
+        except (TryAgain, RingholdError) as error:  # no command to decide is in a log, or ever will be
+            self._abort_later(parts.names)
+            if command is None or not isinstance(error, KeysLocked):
+                raise
+            plan.learn_conflict()
+            raise TryAgain(error) from error
+        finally:
+            del self._running[parts.attempt]
+        outcome = read_outcome(applied)
+        if outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details:
+            outcome = msgspec.structs.replace(outcome, verdict=Verdict.ATTEMPT_ENDED)  # kept without its rows
+        decision = self._decision_in(outcome)
+        if left := parts.names_besides({part.id for part in decision.parts[:]}):
+            is_own = decision.attempt == parts.attempt  # then the home has finished its parts
+            self._abort_later([name for name in left if not (is_own and name.group == home)])
+        if outcome.verdict is Verdict.NEEDS_CLAIMS:
+            plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
+        if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
+            raise given_up()
+        self.decided += 1
+        return Decided(command, applied, outcome, decision)
+
+    async def with_results(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
+        """Finish the parts that the outcome of a request commits, and add their results to those of the home.
+
+        None if a part no longer has its results. Raises PartUnfinished.
+        """
+        return await self._with_results(home, outcome, self._decision_in(outcome), deadline)
+
+    async def _with_results(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
+        """As `with_results`; `decision` is that in the outcome."""
+        positions_of_parts = [part.positions for part in decision.parts[:]]
+        if not any(positions_of_parts):
+            if positions_of_parts:
+                self._in_background(self._finish(home, decision, self._finish_by()))
+            return outcome
+        if self._router.clock.now() - deadline > SLEEP_S_MIN:  # a retry may come too late to learn the outcome
+            deadline = self._finish_by()
+        finished = await self._finish_for_caller(home, decision, deadline)
+        shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
+        for positions, applied in zip(positions_of_parts, finished, strict=True):
+            if not positions:
+                continue
+            if isinstance(applied, RingholdError):
+                raise PartUnfinished(Reason.NO_QUORUM, applied.message, applied.details) from applied
+            shares.append((positions, read_outcome(applied).results))
+        placed: dict[int, OperationResult] = {}
+        for positions, results in shares:
+            decoded = decode_positions(positions)
+            if len(decoded) != len(results):
+                return None
+            placed.update(zip(decoded, results, strict=True))
+        return msgspec.structs.replace(outcome, results=[placed[position] for position in sorted(placed)])
+
+    def _decision_in(self, outcome: Outcome) -> Decision:
+        """An empty one unless an attempt has decided the request. Raises InDoubt if it can't be read."""
+        try:
+            decision = Decision.FromString(outcome.details if outcome.verdict is Verdict.APPLIED else b"")
+        except DecodeError as error:
+            raise unreadable("the decision", ValueError(str(error))) from error
+        if decision.parts and not is_valid_decision(decision):
+            raise unreadable("the decision", ValueError("it lists parts of no attempt"))
+        for part in decision.parts[:]:
+            if not is_partition(part.group, self._topology()):
+                raise unreadable("the decision", ValueError("it names no partition of the cluster"))
+        return decision
+
+    async def _finish(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+        """Bring a decision to its parts, and return their outcomes."""
+        assert not decision.parts or decision.fate in COMMITTING, "a decision never aborts the parts that it lists"
+        finished = await run_all(self._router, finish_commands(decision.parts[:], decision.fate), deadline)
+        if finished and are_applied(finished):
+            self._forget(home, decision.attempt)
+        return finished
+
+    async def _finish_for_caller(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+        """As `_finish`, but the node goes on if the caller is cancelled or has no time left."""
+        try:
+            finished = await self._finish(home, decision, deadline)
+        except asyncio.CancelledError:
+            self._take_over(self._finish(home, decision, self._finish_by()))
+            raise
+        if not are_applied(finished):
+            self._take_over(self._finish(home, decision, self._finish_by()))
+        return finished
+
+    async def _end_attempt(self, home: int, parts: AttemptParts, *, may_be_decided: bool) -> None:
+        """Finish the parts of an attempt that nobody continues. If it may be decided, the home has their fate."""
+        names = parts.names
+        fates: Sequence[Fate | None] = [FATE_ABORT] * len(names)
+        if may_be_decided:
+            fates = await inquire(self._router, home, [(name.id, parts.anchor_ms) for name in names], self._finish_by())
+        commands: list[tuple[int, Command]] = []
+        for name, fate in zip(names, fates, strict=True):
+            if fate is not None:
+                commands += finish_commands([name], fate)
+        finished = await run_all(self._router, commands, self._finish_by())
+        is_committed = any(fate in COMMITTING for fate in fates)
+        if is_committed and sum(isinstance(each, Applied) for each in finished) == len(names):
+            self._forget(home, parts.attempt)
+
+    def _take_over(self, ending: Coroutine[Any, Any, object]) -> None:
+        """End parts whose caller has gone. Otherwise their keys would stay locked until they are overdue."""
+        self._in_background(ending)
+
+    def _forget(self, home: int, attempt: bytes) -> None:
+        self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(attempt)
+
+    def _abort_later(self, parts: Sequence[PartName]) -> None:
+        if parts:
+            self._in_background(run_all(self._router, finish_commands(parts, FATE_ABORT), self._finish_by()))
+
+    def _in_background(self, finishing: Coroutine[Any, Any, object]) -> None:
+        self._supervisor.spawn_request("transaction_finish", finishing, lambda: None)
+
+    def _finish_by(self) -> float:
+        """The deadline of finishes whose results nobody needs."""
+        return self._router.clock.now() + FINISH_S_MAX * self._timeout_factor
+
+
+class PartUnfinished(Unavailable):
+    """A transaction is committed, and one of its partitions has not answered."""
+
+
+def plan_claims(needed: ClaimsNeeded) -> CommitPlan:
+    """Raises InDoubt if the verdict can't be read."""
+    proposal = needed.proposal
+    assert proposal.command.step is None, "a step of an attempt can't begin another attempt"
+    plan = plan_command(proposal.group, proposal.command)
+    plan.learn_claims(report_in(needed.verdict, Verdict.NEEDS_CLAIMS))
+    return plan
+
+
+def are_applied(outcomes: Iterable[Applied | RingholdError]) -> bool:
+    return {Applied}.issuperset(map(type, outcomes))
+
+
+def is_partition(group: int, topology: Topology) -> bool:
+    return SYSTEM_GROUP < group <= topology.partitions

@@ -1,0 +1,168 @@
+"""Follows the changes of watched groups, once for all watchers of this gateway, like the watch cache of Kubernetes.
+
+While a group is watched, the feed keeps its last changes in memory, and one request to its leader waits for more.
+"""
+
+import asyncio
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
+from math import inf
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
+from ..router.router import Router
+from ..router.scatter import Question, Refusals, ask_leaders, ask_node, by_leader
+from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
+from ..runtime.supervisor import Supervisor
+from ..statemachine.history import decode_change
+from .local_history import WAIT_S, LocalHistory
+from .positions import GroupChanges, Positions
+from .selections import Watcher
+
+ROUND_INTERVAL_S = 0.05
+"""The pause between two requests for a group. Lowering it shortens the delay of changes, and costs throughput."""
+
+REQUEST_TIMEOUT_S = 2 * WAIT_S
+READ_RETRIES_S_MAX = 0.25
+"""How long the read of one watcher is retried. The other watchers of its stream wait in the meantime."""
+
+WATCHER_WORK = 32
+"""Of telling a watcher that it has changes."""
+
+
+class HistoryQuestion(Question):
+    """Asks for the changes after revisions, or for none if `after` is empty. With `wait`, leaders wait for one."""
+
+    def __init__(self, feed: "ChangeFeed", after: Mapping[int, int]) -> None:
+        super().__init__(feed.router)
+        self._feed = feed
+        self._after = after
+        self.wait = False
+        self.answers: dict[int, GroupChanges] = {}
+        self.asked: list[int] = []
+        """The groups in the order of the requests that they answered or last got, whichever reply arrives first."""
+
+    def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
+        assigned = super().assign(groups)
+        self.asked = [*filter(self.answers.__contains__, self.asked), *chain(*assigned.values())]
+        return assigned
+
+    def request(self, groups: Sequence[int]) -> Request:
+        after = [self._after[group] for group in groups] if self._after else ()
+        return Request(history=HistoryRequest(groups=groups, after=after, wait=self.wait))
+
+    async def ask_here(self, groups: Sequence[int]) -> Refusals:
+        return self._add(groups, await self._feed.local_history.read(self.request(groups).history))
+
+    def take(self, _node: str, groups: Sequence[int], reply: Reply) -> Refusals:
+        return self._add(groups, reply.history)
+
+    def _add(self, groups: Sequence[int], reply: HistoryReply) -> Refusals:
+        asked = set(groups)
+        try:
+            self.answers |= {
+                each.group: changes_of(each, self._after.get(each.group, each.revision))
+                for each in reply.groups
+                if each.group in asked
+            }
+        except ValueError:  # nothing of such a reply is used
+            self._feed.invalid_replies += 1
+        else:
+            for each in reply.groups:
+                if each.catalogs_adopted and each.group in asked:
+                    self._feed.note_catalog(each.group, each.catalogs_adopted)
+        return {group: reply.leader_hints.get(group) or None for group in groups if group not in self.answers}
+
+
+class ChangeFeed:
+    """Extends the tails of all groups that are watched through this node. It runs no task while there are none."""
+
+    def __init__(
+        self, *, router: Router, local_history: LocalHistory, supervisor: Supervisor, rng: random.Random
+    ) -> None:
+        self.router = router
+        self.local_history = local_history
+        self._supervisor = supervisor
+        self._clock = router.clock
+        self._rng = rng
+        self._has_idle_tail = asyncio.Event()
+        self.positions = Positions()
+        self.invalid_replies = 0
+        self._catalogs_adopted: dict[int, int] = {}
+        self.catalog_changes = 0
+        """How often a leader has shown a new catalog of indexes. It stays 0 in a cluster that has never had one."""
+
+    def note_catalog(self, group: int, adopted: int) -> None:
+        self.catalog_changes += self._catalogs_adopted.get(group) != adopted
+        self._catalogs_adopted[group] = adopted
+
+    def is_cut_off(self, watchers: Iterable[Watcher]) -> bool:
+        """Whether this node is isolated, and one of the watchers needs another node."""
+        router = self.router
+        return router.is_isolated and any(router.is_hopeless(group) for each in watchers for group in each.groups)
+
+    async def follow(self, groups: Sequence[int]) -> dict[int, int]:
+        """Follow those of the groups whose leaders answer, and return their revisions."""
+        revisions = {group: answer.revision for group, answer in (await self.read(groups, {})).items()}
+        if revisions and not self.positions.tails:
+            self._supervisor.spawn("change_feed", self._run())
+        self.positions.follow(revisions, self._clock.now())
+        if not all(self.positions.tails[group].is_requested for group in revisions):
+            self._has_idle_tail.set()
+        return revisions
+
+    async def read(self, groups: Sequence[int], after: Mapping[int, int]) -> dict[int, GroupChanges]:
+        """Ask the leaders for the changes after revisions, or for none if `after` is empty. Some may not answer."""
+        question = HistoryQuestion(self, after)
+        await ask_leaders(question, groups, deadline=inf, retry_until=self._clock.now() + READ_RETRIES_S_MAX)
+        return {group: question.answers[group] for group in question.asked if group in question.answers}
+
+    async def _run(self) -> None:
+        """Keep a request open for each tail, until no tail is used."""
+        while True:
+            self._has_idle_tail.clear()
+            idle = self.positions.take_idle(self._clock.now())
+            if not self.positions.tails:
+                return
+            if self.router.is_isolated:
+                # These streams end now, not at the next report of progress, so that their clients go to another node.
+                for watcher in self.positions.watchers:
+                    if self.is_cut_off([watcher]):
+                        watcher.enqueue(watcher)
+            for node, groups in by_leader(self.router, idle).items():
+                self._supervisor.spawn_request("changes of a leader", self._extend(node, groups), lambda: None)
+            await self._has_idle_tail.wait()
+            await self._clock.sleep(ROUND_INTERVAL_S)
+
+    async def _extend(self, node: str, groups: list[int]) -> None:
+        """Wait for the next changes of groups, and fetch more at once while the node has more."""
+        tails = {group: self.positions.tails[group] for group in groups}
+        try:
+            while True:
+                self._rng.shuffle(groups)  # the first ones may fill the reply
+                question = HistoryQuestion(self, {group: tail.revision for group, tail in tails.items()})
+                # After a failed request this one does not wait, so that watchers soon know that the leader answers.
+                question.wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
+                await ask_node(question, node, groups, REQUEST_TIMEOUT_S)
+                answers, slice_ = question.answers, Slice()
+                for group, answer in answers.items():
+                    behind = self.positions.accept(group, answer, self._clock.now())
+                    for watcher in behind:
+                        watcher.enqueue(watcher)
+                    if behind and slice_.spend(len(behind) * WATCHER_WORK):
+                        await slice_.pause()
+                has_more = any(answer.revision > tails[group].revision for group, answer in answers.items())
+                if not has_more or len(answers) < len(groups) or not any(each.changes for each in answers.values()):
+                    return
+                await next_slice()
+        finally:
+            self.positions.release(groups)
+            self._has_idle_tail.set()
+
+
+def changes_of(answer: GroupHistory, after: int) -> GroupChanges:
+    """Raises ValueError if another node's answer can't be read, or its numbers contradict each other."""
+    if answer.compacted > answer.revision or len(answer.changes) > max(0, answer.revision - after):
+        raise ValueError("the changes do not fit the revisions")
+    return GroupChanges(answer.revision, answer.compacted, list(map(decode_change, answer.changes)))

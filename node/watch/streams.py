@@ -1,0 +1,191 @@
+"""Serves streams of watches. See docs/internals/reasons.md.
+
+This is the shell of watch/watcher_turns.py: it waits, asks the leaders, and limits the watches of each caller.
+"""
+
+import asyncio
+import random
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
+from math import ceil
+
+from ...api._internal.wire.status import to_operation_error
+from ...api.errors import Compacted, Overloaded, Reason, RingholdError, Unavailable
+from ...api.limits import MIB, Limits
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.topology import Topology
+from ..query.planning.planner import Planner
+from ..router.response_memory import GatheringRoom
+from ..router.retries import isolated_error
+from ..runtime.event_loop import next_slice
+from .change_feed import ChangeFeed
+from .positions import GroupChanges
+from .selections import Watcher, new_watcher
+from .watched_indexes import WatchedIndexes
+from .watcher_turns import AwaitChanges, Hide, ReportProgress, ServeWatcher, StartWatchers, Turns
+
+READ_BYTES_EXPECTED = 2 * MIB
+"""One change with its previous record. The read of a watcher is counted only when all leaders have answered."""
+
+PARTITIONS_PER_WATCH = 128
+"""A watch of more partitions needs more memory, and counts several times towards `watches_max`."""
+
+
+class Watches:
+    """What the streams of one gateway share."""
+
+    def __init__(
+        self,
+        *,
+        feed: ChangeFeed,
+        planner: Planner,
+        topology: Callable[[], Topology],
+        limits: Limits,
+        rng: random.Random,
+    ) -> None:
+        self.feed = feed
+        self.planner = planner
+        self.topology = topology
+        self.limits = limits
+        self.rng = rng
+        self.room = GatheringRoom(limits.gathered_bytes_max, READ_BYTES_EXPECTED)
+        self.streams: dict[WatchStream, None] = {}
+        self.count = 0
+        """The watches of all streams."""
+        self.is_closed = False
+        self._by_caller: Counter[str] = Counter()
+
+    def open(self, caller: str) -> "WatchStream":
+        """A stream without watches, which must be closed. Streams of the same `caller` share a limit."""
+        stream = WatchStream(self, caller)
+        self.streams[stream] = None
+        return stream
+
+    def close(self) -> None:
+        """End all streams, because the node is stopping."""
+        self.is_closed = True
+        for stream in self.streams:
+            stream.has_work.set()
+
+    def admit(self, caller: str, watcher: Watcher) -> None:
+        """A caller may have as many watches as are still free, which leaves room for others. Raises Overloaded."""
+        if self._by_caller[caller] >= self.limits.watches_max - self.count:
+            message = f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "1000"})
+        self._by_caller[caller] += weight_of(watcher)
+        self.count += weight_of(watcher)
+
+    def release(self, caller: str, watcher: Watcher) -> None:
+        self.count -= weight_of(watcher)
+        self._by_caller[caller] -= weight_of(watcher)
+        if not self._by_caller[caller]:
+            del self._by_caller[caller]
+
+
+class WatchStream:
+    """Any number of watches with one reader. It has no task of its own, and one timer while its reader waits."""
+
+    def __init__(self, watches: Watches, caller: str) -> None:
+        self._watches = watches
+        self._feed = watches.feed
+        self._clock = watches.feed.router.clock
+        self._caller = caller
+        self._turns = Turns(watches.feed.positions, self._clock.now())
+        self.watchers: Mapping[int, Watcher] = self._turns.watchers
+        self.has_work = asyncio.Event()
+        self._ending: deque[tuple[Watcher, RingholdError]] = deque()
+        self._indexes = WatchedIndexes(
+            feed=watches.feed,
+            planner=watches.planner,
+            topology=watches.topology,
+            limits=watches.limits,
+            end=lambda watcher, error: self._ending.append((watcher, error)),
+        )
+
+    def add(self, request: kv_pb2.WatchRequest) -> None:
+        """Begin a watch, in place of one with the same id. Raises InvalidRequest and Overloaded."""
+        self.remove(request.watch_id)
+        watcher = new_watcher(request, self._watches.limits, self._watches.topology(), self._enqueue)
+        self._watches.admit(self._caller, watcher)
+        self._turns.add(watcher, self._clock.now())
+        self.has_work.set()
+
+    def remove(self, watch_id: int) -> None:
+        """End a watch, if there is one with this id."""
+        if (watcher := self.watchers.get(watch_id)) is not None:
+            self._watches.release(self._caller, watcher)
+            self._turns.remove(watcher)
+
+    def refuse(self, watch_id: int, error: RingholdError) -> kv_pb2.WatchResponse:
+        """End a watch, and return the response that says so. Raises the error for the id 0, which ends the stream."""
+        self.remove(watch_id)
+        if not watch_id:
+            raise error
+        return kv_pb2.WatchResponse(watch_id=watch_id, error=to_operation_error(error))
+
+    def close(self) -> None:
+        for watch_id in list(self.watchers):
+            self.remove(watch_id)
+        del self._watches.streams[self]
+
+    async def next_response(self, hide: Hide | None = None) -> kv_pb2.WatchResponse:
+        """Wait for changes, or until progress must be reported. The first response of a watch says that it has begun.
+
+        With `hide`, the responses to watches of index entries don't show that a hidden record has had the entry.
+
+        Raises Incomplete if a partition has no leader, Unavailable if the node stops or is isolated, and as `refuse`.
+        """
+        turns, now = self._turns, self._clock.now
+        while not self._watches.is_closed:
+            if self._feed.is_cut_off(self.watchers.values()):
+                raise isolated_error("continue at another node from the last token")
+            while self._ending:
+                watcher, error = self._ending.popleft()
+                if turns.is_running(watcher):
+                    return self.refuse(watcher.watch_id, error)
+            response = None
+            match turns.next_step(now()):
+                case ReportProgress():
+                    await self._indexes.check(self.watchers.values())
+                    response = turns.progress(now(), self._watches.topology().cluster_id, hide)
+                case StartWatchers(watchers):
+                    await next_slice()
+                    revisions = await self._feed.follow(turns.unknown_groups(watchers, now()))
+                    await self._indexes.resolve(watchers)
+                    turns.start([each for each in watchers if each.unresolved is None], revisions, now())
+                case ServeWatcher(watcher):
+                    await next_slice()
+                    response = await self._serve(watcher, hide)
+                case AwaitChanges(until):
+                    self.has_work.clear()
+                    timer = asyncio.get_running_loop().call_later(until - now() + 0.001, self.has_work.set)
+                    try:
+                        await self.has_work.wait()
+                    finally:
+                        timer.cancel()
+            if response is not None:
+                return response
+        raise Unavailable(Reason.DRAINING, "this node is stopping; continue at another node from the last token")
+
+    def _enqueue(self, watcher: Watcher) -> None:
+        self._turns.wake(watcher)
+        self.has_work.set()
+
+    async def _serve(self, watcher: Watcher, hide: Hide | None) -> kv_pb2.WatchResponse | None:
+        answers: dict[int, GroupChanges] = {}
+        if self._turns.is_running(watcher) and (uncached := self._feed.positions.uncached(watcher)):
+            self._watches.rng.shuffle(uncached)  # the first ones may fill the reply
+            try:
+                async with self._watches.room.enter() as gathering:
+                    answers = await self._feed.read(uncached, watcher.positions)
+                    gathering.add(sum([change.size for answer in answers.values() for change in answer.changes]))
+            except Overloaded:  # there is no room for them; the watcher tries again with its next report of progress
+                answers = {}
+        try:
+            return self._turns.page(watcher, answers, self._watches.topology().cluster_id, hide)
+        except Compacted as error:
+            return self.refuse(watcher.watch_id, error)
+
+
+def weight_of(watcher: Watcher) -> int:
+    return ceil(len(watcher.groups) / PARTITIONS_PER_WATCH)
