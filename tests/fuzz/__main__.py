@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .all_targets import TARGETS
-from .corpus import CORPUS, INPUT_BYTES_MAX, add_findings, keep_useful
+from .corpus import INPUT_BYTES_MAX, add_findings, corpus_of, keep_useful
 from .process import run_target
 
 SECONDS_MAX_PER_INPUT = 5
@@ -32,9 +32,11 @@ class Outcome:
 
 def fuzz(target: str, seconds: int, work: Path) -> Outcome:
     """Run one target, and keep its findings in the corpus. Its other new inputs are left in `work`."""
-    inputs, findings, corpus = work / "inputs", work / "findings", CORPUS / target
+    inputs, findings, corpus = work / "inputs", work / "findings", work / "corpus"
     for folder in (inputs, findings, corpus):
         folder.mkdir(parents=True, exist_ok=True)
+    for name, data in corpus_of(target).items():
+        (corpus / name).write_bytes(data)
     arguments = [
         *(str(inputs), str(corpus), "-print_final_stats=1"),
         *(f"-max_total_time={seconds}", f"-max_len={INPUT_BYTES_MAX}", f"-timeout={SECONDS_MAX_PER_INPUT}"),
@@ -69,7 +71,7 @@ def main() -> int:
             outcome = fuzz(target, arguments.seconds, Path(work))
             if not arguments.only_findings:
                 keep_useful(target, Path(work, "inputs"))
-        size = len(list((CORPUS / target).iterdir()))
+        size = len(corpus_of(target))
         print(row(target, outcome.executions, outcome.coverage, size, len(outcome.findings)), flush=True)
         reports += [f"\n{target}: {description}" for description in outcome.findings]
     print(*reports, sep="\n")

@@ -1,11 +1,12 @@
 """The inputs that are kept of each target: the fuzzer begins with them, and test_corpus.py repeats them.
 
-A file whose name starts with `found-` once caused an error. It is never removed.
+Each target has one file, with a line for each input: its name, and its bytes in hexadecimal. An input whose name starts
+with `found-` once caused an error. It is never removed.
 """
 
 import sys
 import traceback
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from pathlib import Path
 from types import FrameType
@@ -28,8 +29,16 @@ Step: TypeAlias = tuple[str, int, int]
 """A step from one line to another: (file, line, next line)."""
 
 
-def corpus_of(target: str) -> list[Path]:
-    return sorted((CORPUS / target).glob("*"))
+def corpus_of(target: str) -> dict[str, bytes]:
+    """The inputs of a target by their names. A new target has none."""
+    path = CORPUS / f"{target}.txt"
+    lines = path.read_text().splitlines() if path.exists() else []
+    return {name: bytes.fromhex(digits) for name, _, digits in (line.partition(" ") for line in lines)}
+
+
+def write_corpus(target: str, inputs: Mapping[str, bytes]) -> None:
+    lines = [f"{name} {data.hex()}".rstrip() + "\n" for name, data in sorted(inputs.items())]
+    (CORPUS / f"{target}.txt").write_text("".join(lines))
 
 
 def add_findings(target: str, folder: Path) -> list[str]:
@@ -38,7 +47,7 @@ def add_findings(target: str, folder: Path) -> list[str]:
     for path in folder.iterdir():
         data = path.read_bytes()
         name = f"{FINDING}{name_of(data)}"
-        (CORPUS / target / name).write_bytes(data)
+        write_corpus(target, corpus_of(target) | {name: data})
         is_error = path.name.startswith("crash-")  # to repeat any other could take forever
         descriptions.append(describe_error(target, data) if is_error else f"{name} took too much time or memory")
     return descriptions
@@ -55,13 +64,11 @@ def describe_error(target: str, data: bytes) -> str:
 
 def keep_useful(target: str, folder: Path) -> None:
     """Reduce the corpus and the new inputs in a folder to small ones that together reach the same steps."""
-    check = TARGETS[target]
-    known = [path for path in corpus_of(target) if not path.name.startswith(FINDING)]
-    inputs = {path.read_bytes() for path in (*known, *folder.iterdir())}
-    for path in known:
-        path.unlink()
-    for data in useful(check, inputs):
-        (CORPUS / target / name_of(data)).write_bytes(data)
+    corpus = corpus_of(target)
+    findings = {name: data for name, data in corpus.items() if name.startswith(FINDING)}
+    inputs = {data for name, data in corpus.items() if name not in findings}
+    inputs |= {path.read_bytes() for path in folder.iterdir()}
+    write_corpus(target, findings | {name_of(data): data for data in useful(TARGETS[target], inputs)})
 
 
 def useful(check: Check, inputs: Iterable[bytes]) -> list[bytes]:

@@ -15,7 +15,7 @@ def test_inputs_of_the_fuzzer_are_handled(target: str) -> None:
     """Each input is decoded or refused with a documented error, and so is one of no bytes."""
     check = TARGETS[target]
     check(b"")
-    inputs = [path.read_bytes() for path in corpus_of(target)]
+    inputs = corpus_of(target).values()
     assert inputs, "run `make fuzz` to create its corpus"
     for data in inputs:
         assert len(data) <= INPUT_BYTES_MAX
