@@ -31,7 +31,7 @@ from .patience import Patience
 from .restore_options import RestoreOptions, check_options
 from .restored_access import missing_access
 from .saved_positions import count_records, has_records
-from .selection import Selection, missing_among
+from .selection import RestoreSelection, missing_among
 from .workers import BackupEvents
 
 CLOCK_SKEW_MS_MAX = 60_000
@@ -64,7 +64,7 @@ class RestorePlan:
     access: list[AccessOperation]
     position: RestorePosition
     is_resumed: bool
-    selection: Selection
+    selection: RestoreSelection
     survey: Survey
     unfit_indexes: frozenset[str]
     """The indexes that would refuse a record of the backup, so that they are built after the records."""
@@ -128,7 +128,7 @@ class RestorePlanner:
         access: list[AccessOperation] = []
         if position.with_users and not self._target:
             access = call(missing_access, client, chain.inventory.access, caller)
-        selection = Selection(
+        selection = RestoreSelection(
             inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
         idle = [each for each in own if each.state == "FAILED" and level >= FAILED_INDEXES_LEVEL]
@@ -308,7 +308,7 @@ class RestorePlanner:
     def _survey(
         self,
         chain: BackupChain,
-        selection: Selection,
+        selection: RestoreSelection,
         position: RestorePosition,
         index_check: IndexCheck,
         contested: Sequence[str],
@@ -357,7 +357,7 @@ class RestorePlanner:
             else:
                 raise RestoreRefused(f"{problem}. Change that record, or restore the others with --only-missing")
 
-    def _warn_of_copies(self, selection: Selection, batch: Sequence[ArchivedRecord]) -> None:
+    def _warn_of_copies(self, selection: RestoreSelection, batch: Sequence[ArchivedRecord]) -> None:
         for record in batch:
             copy = selection.target_key(record.key)
             if hash_tag_of(copy) != hash_tag_of(record.key):
@@ -367,7 +367,9 @@ class RestorePlanner:
                 example = f"{name!r} becomes {selection.entry_prefix + name!r}"
                 self._warn_once("entries", f"the copies have their explicit entries under other names: {example}")
 
-    def _warn_of_plan(self, selection: Selection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]) -> None:
+    def _warn_of_plan(
+        self, selection: RestoreSelection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]
+    ) -> None:
         note = self._events.note
         for name, reason in unfit.items():
             note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")

@@ -26,7 +26,7 @@ COPY_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Selection:
+class RestoreSelection:
     """The check of a restore and its writes both use it, so that they see the same records."""
 
     inventory: BackupInventory

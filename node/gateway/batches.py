@@ -23,7 +23,7 @@ from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from ..router.ordered_commands import run_in_order
 from ..router.outcomes import applied_outcome
 from ..router.records import get_response, header_of, is_stale, stale_header_of
-from ..router.response_memory import Gathering, GatheringRoom
+from ..router.response_memory import ResponseMemory, ResponseReservation
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
@@ -125,12 +125,12 @@ class BatchInProgress:
         self._response_bytes = 0
         self._zones: ZoneBudget | None = None
         self._is_full = False
-        self._gathering: Gathering | None = None
+        self._gathering: ResponseReservation | None = None
         self._large_read = asyncio.Lock()
         self._filling: Slice | None = None
         """The reads of a large batch share it, because the answers of many partitions arrive together."""
 
-    async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: GatheringRoom) -> kv_pb2.BatchResponse:
+    async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: ResponseMemory) -> kv_pb2.BatchResponse:
         """See `Gateway.batch`. The records that it reads take `room`."""
         response = kv_pb2.BatchResponse()
         self._results = [response.results.add() for _ in range(len(request.operations))]

@@ -27,14 +27,14 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
 from ..query.execution.aggregates import Aggregates
-from ..query.execution.coalesced_lookups import Joins
+from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
 from ..query.execution.index_pages import index_page, index_sizes
 from ..query.execution.partial_results import offers_shares
 from ..query.execution.pipeline import Pipeline
 from ..query.execution.query_pages import QueryPages
 from ..query.execution.scan_pages import scan_page
-from ..query.execution.scatter_gather import Coverage
+from ..query.execution.scatter_gather import ScatterGather
 from ..query.leader.local_query import LocalQueries
 from ..query.planning.planner import Planner
 from ..query.planning.request_filters import filter_of
@@ -45,7 +45,7 @@ from ..replication.replicas import ReplicaSet
 from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from ..router.outcomes import applied_outcome, check_answered, read_outcome
 from ..router.records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
-from ..router.response_memory import GatheringRoom
+from ..router.response_memory import ResponseMemory
 from ..router.retries import RetryConfig, RetryPolicy
 from ..router.router import Router
 from ..runtime.clock import Clock
@@ -72,7 +72,7 @@ from ..transactions.requests import (
 )
 from ..transactions.resolver import Resolver
 from ..transactions.submitter import Submitter
-from ..transactions.turns import Turns
+from ..transactions.turns import TransactionTurns
 from ..transactions.validation import Validation
 from ..usage.pages import UsagePages
 from ..usage.service import UsageCounts
@@ -173,16 +173,18 @@ class Gateway:
             supervisor=supervisor,
             timeout_factor=factor,
         )
-        self.turns = Turns(limits=limits, clock=clock)
+        self.turns = TransactionTurns(limits=limits, clock=clock)
         self.leader_cache = router.leader_cache
         self.further_operations = 0
         """How many operations have arrived in batches, not counting the first operation of each batch."""
-        self._batch_room = GatheringRoom(limits.gathered_bytes_max)
+        self._batch_room = ResponseMemory(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
-        self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
-        self._planner = Planner(self._coverage)
+        self._scatter_gather = ScatterGather(router=router, local_queries=self.local_queries, limits=limits)
+        self._planner = Planner(self._scatter_gather)
         key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
-        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, planner=self._planner, deletes=key_pages)
+        self._filtered_deletes = FilteredDeletes(
+            scatter_gather=self._scatter_gather, planner=self._planner, deletes=key_pages
+        )
         self.local_claims = LocalClaims(
             router=router,
             local_queries=self.local_queries,
@@ -191,14 +193,16 @@ class Gateway:
             topology=host.topology,
         )
         self.usage = usage_counts(host, router, self.local_queries)
-        self._pipeline = Pipeline(coverage=self._coverage, local_claims=self.local_claims)
-        self.joins = Joins(limits=limits, clock=clock)
+        self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
+        self.coalescer = LookupCoalescer(limits=limits, clock=clock)
         self.routes = self._pipeline.routes
         self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
         self._query_pages = QueryPages(pipeline=self._pipeline, planner=self._planner)
-        self._guarded_queries = GuardedQueries(coverage=self._coverage, planner=self._planner, turns=self.turns)
+        self._guarded_queries = GuardedQueries(
+            scatter_gather=self._scatter_gather, planner=self._planner, turns=self.turns
+        )
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
-        self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
+        self._match_patches = MatchPatches(scatter_gather=self._scatter_gather, planner=self._planner, pages=key_pages)
         self._first_patches = FirstPatches(
             query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits, rng=rng
         )
@@ -369,7 +373,7 @@ class Gateway:
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
-        response: kv_pb2.GetByIndexResponse = await self.joins.page(self._index_page, request, deadline, user)
+        response: kv_pb2.GetByIndexResponse = await self.coalescer.page(self._index_page, request, deadline, user)
         return response
 
     async def _index_page(
@@ -388,7 +392,7 @@ class Gateway:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
         if request.with_read_token or request.own_writes:
             return await self._guarded_queries.answer(request, self._topology(), deadline, user)
-        response: queries_pb2.QueryResponse = await self.joins.page(self._query_page, request, deadline, user)
+        response: queries_pb2.QueryResponse = await self.coalescer.page(self._query_page, request, deadline, user)
         return response
 
     async def _query_page(
@@ -418,7 +422,7 @@ class Gateway:
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
-        return await index_sizes(self._coverage, request, self._topology(), deadline)
+        return await index_sizes(self._scatter_gather, request, self._topology(), deadline)
 
     async def delete_range(
         self, request: kv_pb2.DeleteRangeRequest, deadline: float, user: Permissions | None = None

@@ -14,14 +14,14 @@ from ..peers.exchange import PackedOutcome
 from ..replication.commit_stages import CommitStages
 from ..replication.pending import Applied
 
-JOURNEYS_MAX = 1_024
+TIMINGS_MAX = 1_024
 """Those of fast requests are never taken, and make room for later ones."""
 
 MICROS_PER_S = 1_000_000
 MICROS_MAX = 2**32 - 1
 
 
-class Journey(NamedTuple):
+class RequestTiming(NamedTuple):
     """`leader` is the id of the node that was asked last."""
 
     leader: str
@@ -29,7 +29,7 @@ class Journey(NamedTuple):
     stages: CommitStages
 
 
-class Journeys:
+class RequestTimings:
     """The router notes the reads and commands that took at least `noted_from_s`. Until `start` it notes none."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Journeys:
         self.traceparents: dict[float, str] = {}
         """The spans of the traced requests in flight."""
         self._stages_from_us: int | None = None
-        self._noted: dict[float, Journey] = {}
+        self._noted: dict[float, RequestTiming] = {}
 
     def start(self, noted_from_s: float) -> None:
         self.noted_from_s, self._stages_from_us = noted_from_s, micros(noted_from_s)
@@ -50,15 +50,15 @@ class Journeys:
             request.traceparent = self.traceparents.get(deadline, "")
         return request
 
-    def note(self, deadline: float, journey: Journey) -> None:
+    def note(self, deadline: float, timing: RequestTiming) -> None:
         """Of several journeys of one request, the longest is kept."""
         known = self._noted.get(deadline)
-        if known is None and len(self._noted) >= JOURNEYS_MAX:
+        if known is None and len(self._noted) >= TIMINGS_MAX:
             del self._noted[next(iter(self._noted))]
-        if known is None or known.forward_s + sum(known.stages) < journey.forward_s + sum(journey.stages):
-            self._noted[deadline] = journey
+        if known is None or known.forward_s + sum(known.stages) < timing.forward_s + sum(timing.stages):
+            self._noted[deadline] = timing
 
-    def take(self, deadline: float) -> Journey | None:
+    def take(self, deadline: float) -> RequestTiming | None:
         return self._noted.pop(deadline, None)
 
 

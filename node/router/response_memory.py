@@ -23,10 +23,10 @@ OVERDRAFT = 2
 """Requests that have begun may together exceed the limit by this factor."""
 
 
-class Gathering:
-    """What one request holds of a `GatheringRoom`."""
+class ResponseReservation:
+    """What one request holds of a `ResponseMemory`."""
 
-    def __init__(self, room: "GatheringRoom", reserved: int) -> None:
+    def __init__(self, room: "ResponseMemory", reserved: int) -> None:
         self._room = room
         self.counted = reserved
         self.size = 0
@@ -38,18 +38,18 @@ class Gathering:
             self._room.grow(self)
 
 
-class GatheringRoom:
+class ResponseMemory:
     """The requests of one kind that are collecting records. They enter in the order of their arrival."""
 
     def __init__(self, bytes_max: int, expected_bytes_min: int = EXPECTED_BYTES_MIN) -> None:
         self._bytes_max = bytes_max
         self._expected = self._expected_min = expected_bytes_min
-        self._running: dict[Gathering, None] = {}
-        self._waiting: deque[asyncio.Future[Gathering]] = deque()
+        self._running: dict[ResponseReservation, None] = {}
+        self._waiting: deque[asyncio.Future[ResponseReservation]] = deque()
         self.bytes = 0
 
     @asynccontextmanager
-    async def enter(self) -> AsyncIterator[Gathering]:
+    async def enter(self) -> AsyncIterator[ResponseReservation]:
         """Raises Overloaded if there is no room within `WAIT_S_MAX`."""
         gathering = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
         try:
@@ -58,8 +58,8 @@ class GatheringRoom:
             self._expected = max(self._expected_min, gathering.size, int(self._expected * EXPECTED_DECAY))
             self._release(gathering)
 
-    def grow(self, gathering: Gathering) -> None:
-        """See `Gathering.add`."""
+    def grow(self, gathering: ResponseReservation) -> None:
+        """See `ResponseReservation.add`."""
         if gathering not in self._running:  # a late answer to a request that has failed
             return
         self._expected = max(self._expected, gathering.size)
@@ -68,8 +68,8 @@ class GatheringRoom:
             raise no_room()
         self.bytes, gathering.counted = grown, gathering.size
 
-    async def _wait(self) -> Gathering:
-        turn: asyncio.Future[Gathering] = asyncio.get_running_loop().create_future()
+    async def _wait(self) -> ResponseReservation:
+        turn: asyncio.Future[ResponseReservation] = asyncio.get_running_loop().create_future()
         self._waiting.append(turn)
         timer = asyncio.get_running_loop().call_later(WAIT_S_MAX, end_waiting, turn)
         try:
@@ -81,13 +81,13 @@ class GatheringRoom:
         finally:
             timer.cancel()
 
-    def _admit(self) -> Gathering:
-        gathering = Gathering(self, self._expected)
+    def _admit(self) -> ResponseReservation:
+        gathering = ResponseReservation(self, self._expected)
         self._running[gathering] = None
         self.bytes += gathering.counted
         return gathering
 
-    def _release(self, gathering: Gathering) -> None:
+    def _release(self, gathering: ResponseReservation) -> None:
         del self._running[gathering]
         self.bytes -= gathering.counted
         while self._waiting and (self.bytes < self._bytes_max or self._waiting[0].done()):
@@ -95,7 +95,7 @@ class GatheringRoom:
                 turn.set_result(self._admit())
 
 
-def end_waiting(turn: "asyncio.Future[Gathering]") -> None:
+def end_waiting(turn: "asyncio.Future[ResponseReservation]") -> None:
     if not turn.done():
         turn.set_exception(no_room())
 

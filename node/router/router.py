@@ -43,7 +43,7 @@ from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
 from .outcomes import check_room
-from .request_timing import Journey, Journeys, has_result, slowest_stages, stages_in
+from .request_timing import RequestTiming, RequestTimings, has_result, slowest_stages, stages_in
 from .retries import Attempts, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64
@@ -140,7 +140,7 @@ class Router:
         self.node_id = groups.node_id
         self.clock = retry_policy.clock
         self.leader_cache = LeaderCache()
-        self.journeys = Journeys()
+        self.timings = RequestTimings()
         self.retry_policy = retry_policy
         self.groups = groups
         self.proposals = proposals
@@ -189,8 +189,8 @@ class Router:
                 attempts.target = leader
                 await attempts.handle_failure(error, is_hopeless=self.is_hopeless(group))
             finally:
-                if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
-                    self.journeys.note(deadline, Journey(leader, took_s, CommitStages()))
+                if (took_s := self.clock.now() - began_at) >= self.timings.noted_from_s:
+                    self.timings.note(deadline, RequestTiming(leader, took_s, CommitStages()))
 
     def _send_read(
         self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
@@ -201,13 +201,13 @@ class Router:
             is_working = partial(self.is_working, leader, (group,))
             return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
         request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
-        if self.journeys.traceparents:
-            self.journeys.prepare(request, deadline)
+        if self.timings.traceparents:
+            self.timings.prepare(request, deadline)
         return self._send(leader, request, timeout_s, overtime_s, (group,))
 
     def _may_pack(self, leader: str, deadline: float) -> bool:
         """A call needs a request of its own if it is traced, or may need a relay."""
-        is_traced = deadline in self.journeys.traceparents
+        is_traced = deadline in self.timings.traceparents
         return not is_traced and self._is_connected(leader) and not self._liveness.is_isolated
 
     async def call_leader(
@@ -388,8 +388,8 @@ class Router:
         except PEER_ERRORS as failure:
             return await self._retry(proposal, failure)
         finally:
-            if (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
-                self._note_journey((proposal,), took_s)
+            if (took_s := self.clock.now() - began_at) >= self.timings.noted_from_s:
+                self._note_timing((proposal,), took_s)
 
     async def propose_many(
         self, commands: Iterable[tuple[int, Command]], deadline: float
@@ -428,8 +428,8 @@ class Router:
             for attempt in running:
                 attempt.future.cancel()
             raise
-        if proposals and (took_s := self.clock.now() - began_at) >= self.journeys.noted_from_s:
-            self._note_journey(proposals, took_s)
+        if proposals and (took_s := self.clock.now() - began_at) >= self.timings.noted_from_s:
+            self._note_timing(proposals, took_s)
         return [await self._first_outcome(proposal, began_at) for proposal in proposals]
 
     async def retry(self, failed: FailedAttempt) -> Applied | RingholdError:
@@ -439,10 +439,10 @@ class Router:
         except RingholdError as error:
             return error
         finally:
-            if (took_s := self.clock.now() - failed.began_at) >= self.journeys.noted_from_s:
-                self._note_journey((failed.proposal,), took_s)
+            if (took_s := self.clock.now() - failed.began_at) >= self.timings.noted_from_s:
+                self._note_timing((failed.proposal,), took_s)
 
-    def _note_journey(self, proposals: Sequence[Proposal], took_s: float) -> None:
+    def _note_timing(self, proposals: Sequence[Proposal], took_s: float) -> None:
         """Divide the time by the slowest of the last attempts. What its leader has not spent was spent on the way."""
         local = [each.attempt.future for each in proposals if isinstance(each.attempt, LocalAttempt)]
         replies = {each.attempt.future: each.target for each in proposals if isinstance(each.attempt, RemoteAttempt)}
@@ -455,7 +455,7 @@ class Router:
         stages, leader = max(found, key=lambda each: sum(each[0]), default=(CommitStages(), proposals[0].target))
         # If this node leads and has no commit, it can't tell which stage is at fault.
         forward_s = max(0.0, took_s - sum(stages)) if replies or not local or any(stages) else 0.0
-        self.journeys.note(proposals[0].deadline, Journey(leader, forward_s, stages))
+        self.timings.note(proposals[0].deadline, RequestTiming(leader, forward_s, stages))
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
@@ -552,7 +552,7 @@ class Router:
         if is_plain and self._may_pack(leader, first.deadline):
             is_working = partial(self.is_working, leader, (first.group,))
             return self._exchange.propose(leader, first.group, command.encode(), timeout_s, overtime_s, is_working)
-        request = self.journeys.prepare(Request(), first.deadline)
+        request = self.timings.prepare(Request(), first.deadline)
         groups, commands = request.propose.groups, request.propose.commands
         for proposal in proposals:
             groups.append(proposal.group)

@@ -97,7 +97,7 @@ async def ask_node(
         else:
             led = None if question.is_stale or question.allows_partial else groups  # neither needs a slow node
             while True:
-                request = router.journeys.prepare(question.request(groups), deadline)
+                request = router.timings.prepare(question.request(groups), deadline)
                 reply = await router.request(node, groups[0], request, timeout_s, deadline, led=led)
                 if not question.is_pending(reply) or router.clock.now() >= deadline:
                     break

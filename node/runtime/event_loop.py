@@ -32,7 +32,7 @@ class TimingSelector(selectors.DefaultSelector):
         return events
 
 
-class Turns:
+class LoopTurns:
     """Lets the tasks of expensive requests run one after the other, with other callbacks in between."""
 
     def __init__(self, loop: "NodeEventLoop") -> None:
@@ -66,7 +66,7 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._timing_selector = TimingSelector(self.time)
         super().__init__(self._timing_selector)
-        self.turns = Turns(self)
+        self.turns = LoopTurns(self)
 
     @property
     def idle_s(self) -> float:

@@ -3,43 +3,43 @@
 from ...api._internal.wire.merge import VALUE_END
 from ...api._internal.wire.stored_rows import STORED_FORMAT
 from ...api.errors import Reason, error_for
-from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ...api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
 from ..gateway.gateway import Gateway
 
 PAGE_ITEMS = 1_000
 ANSWER_BYTES_MAX = 3 * 1024 * 1024
-"""The size of all keys in an answer of `LegacyService.get_by_index`."""
+"""The size of all keys in an answer of `SimpleService.get_by_index`."""
 
 
-class LegacyService:
+class SimpleService:
     """api.DistributedStorageEngine. A record has at most one index entry."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
 
-    async def get(self, request: legacy_pb2.GetRequest, deadline: float) -> legacy_pb2.GetResponse:
-        return legacy_pb2.GetResponse(value=await self._gateway.get_value(request.key, deadline))
+    async def get(self, request: engine_pb2.GetRequest, deadline: float) -> engine_pb2.GetResponse:
+        return engine_pb2.GetResponse(value=await self._gateway.get_value(request.key, deadline))
 
     async def set(
-        self, request: legacy_pb2.SetRequest, deadline: float, user: Permissions | None = None
-    ) -> legacy_pb2.SetResponse:
+        self, request: engine_pb2.SetRequest, deadline: float, user: Permissions | None = None
+    ) -> engine_pb2.SetResponse:
         write = kv_pb2.SetRequest(key=request.key, value=request.value)
         if request.index or request.index_value:
             write.indexes.add(name=request.index, value=request.index_value)
         await self._gateway.mutate(write, deadline, user)
-        return legacy_pb2.SetResponse()
+        return engine_pb2.SetResponse()
 
     async def delete(
-        self, request: legacy_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
-    ) -> legacy_pb2.DeleteResponse:
+        self, request: engine_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
+    ) -> engine_pb2.DeleteResponse:
         await self._gateway.mutate(kv_pb2.DeleteRequest(key=request.key), deadline, user)
-        return legacy_pb2.DeleteResponse()
+        return engine_pb2.DeleteResponse()
 
     async def get_by_index(
-        self, request: legacy_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
-    ) -> legacy_pb2.GetByIndexResponse:
+        self, request: engine_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
+    ) -> engine_pb2.GetByIndexResponse:
         """All keys in one answer, because the contract has no pages. Raises InvalidRequest if they are too large."""
         # The contract has no types, so "36" also means the number. Explicit entries are never inferred.
         query = kv_pb2.GetByIndexRequest(
@@ -58,5 +58,5 @@ class LegacyService:
             keys |= new_keys
             if not page.next_page_token:
                 # Pages are ordered by index value first, and a record can match as a string and as a number.
-                return legacy_pb2.GetByIndexResponse(keys=sorted(keys))
+                return engine_pb2.GetByIndexResponse(keys=sorted(keys))
             query.page_token = page.next_page_token

@@ -14,7 +14,7 @@ from ...api._internal.wire.access import grant_messages
 from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
 from ...api.limits import Limits
-from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ...api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ...api.proto.ringhold.v1 import (
     auth_pb2,
     backups_pb2,
@@ -49,7 +49,7 @@ from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
 from .admission.request_limits import check_access_change, check_cluster_change
-from .distributed_storage_engine import LegacyService
+from .distributed_storage_engine import SimpleService
 
 KV = "ringhold.v1.KV"
 QUERIES = "ringhold.v1.Queries"
@@ -59,8 +59,8 @@ AUTH = "ringhold.v1.Auth"
 INDEXES = "ringhold.v1.Indexes"
 BACKUPS = "ringhold.v1.Backups"
 USAGE = "ringhold.v1.Usage"
-LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, QUERIES, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, USAGE, LEGACY)
+SIMPLE = "api.DistributedStorageEngine"
+SERVICES = (KV, QUERIES, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, USAGE, SIMPLE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -291,11 +291,11 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{USAGE}/ListQuotas", usage_pb2.ListQuotasRequest, lambda node: node.quotas.list_quotas,
            check=anybody, takes_user=True),
 
-    Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
-    mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),
-    mutation(f"{LEGACY}/Delete", legacy_pb2.DeleteRequest, lambda node: LegacyService(node.gateway).delete,
+    Method(f"{SIMPLE}/Get", engine_pb2.GetRequest, lambda node: SimpleService(node.gateway).get, check=READS),
+    mutation(f"{SIMPLE}/Set", engine_pb2.SetRequest, lambda node: SimpleService(node.gateway).set, check=WRITES),
+    mutation(f"{SIMPLE}/Delete", engine_pb2.DeleteRequest, lambda node: SimpleService(node.gateway).delete,
              check=WRITES),
-    Method(f"{LEGACY}/GetByIndex", legacy_pb2.GetByIndexRequest, lambda node: LegacyService(node.gateway).get_by_index,
+    Method(f"{SIMPLE}/GetByIndex", engine_pb2.GetByIndexRequest, lambda node: SimpleService(node.gateway).get_by_index,
            check=lambda user, request: rights.require(user, Right.QUERY, request.index.encode()),
            takes_user=True, lane="queries"),
 )}

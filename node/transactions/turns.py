@@ -35,7 +35,7 @@ BYTES_PER_WEIGHT = 256
 
 
 @dataclass(slots=True, order=True)
-class Ticket:
+class QueueTicket:
     """The place of a transaction in the queues of `keys`, each of which says whether the transaction writes it."""
 
     number: int
@@ -54,23 +54,23 @@ class Ticket:
 class KeyQueue:
     """The tickets of one key, in ascending order."""
 
-    writers: list[Ticket] = field(default_factory=list)
-    readers: list[Ticket] = field(default_factory=list)
+    writers: list[QueueTicket] = field(default_factory=list)
+    readers: list[QueueTicket] = field(default_factory=list)
 
-    def tickets(self, *, writes: bool) -> list[Ticket]:
+    def tickets(self, *, writes: bool) -> list[QueueTicket]:
         return self.writers if writes else self.readers
 
-    def blocks(self, ticket: Ticket, *, writes: bool) -> bool:
+    def blocks(self, ticket: QueueTicket, *, writes: bool) -> bool:
         rivals = self.writers[:1] + self.readers[:1] if writes else self.writers[:1]
         return any(rival < ticket for rival in rivals)
 
 
-class Turns:
-    """Serves `ringhold.v1.Turns`. `queues` has only the keys with tickets."""
+class TransactionTurns:
+    """Serves `ringhold.v1.TransactionTurns`. `queues` has only the keys with tickets."""
 
     def __init__(self, *, limits: Limits, clock: Clock) -> None:
         self.queues: dict[bytes, KeyQueue] = {}
-        self._tickets: dict[tuple[str, bytes], Ticket] = {}
+        self._tickets: dict[tuple[str, bytes], QueueTicket] = {}
         self._weight = 0
         self._weight_by_user: Counter[str] = Counter()
         self._limits = limits
@@ -102,7 +102,7 @@ class Turns:
         if not keys:
             return turns_pb2.TakeTurnResponse(is_first=True)
         if ticket is None:
-            ticket = Ticket(number, request.ticket_id, name, keys)
+            ticket = QueueTicket(number, request.ticket_id, name, keys)
             self._add(ticket)
         self._renew(ticket)
         wait_s = min(request.wait_ms / 1000, WAIT_S_MAX, deadline - self._clock.now())
@@ -146,7 +146,7 @@ class Turns:
             return keys
         return {key: keys[key] for key in keys if takes_turns(user, key)}
 
-    async def _wait(self, ticket: Ticket, wait_s: float) -> None:
+    async def _wait(self, ticket: QueueTicket, wait_s: float) -> None:
         try:
             async with asyncio.timeout(wait_s):
                 while self._is_queued(ticket) and not self._is_first(ticket):
@@ -161,19 +161,19 @@ class Turns:
         if self._is_queued(ticket):
             self._renew(ticket)
 
-    def _is_queued(self, ticket: Ticket) -> bool:
+    def _is_queued(self, ticket: QueueTicket) -> bool:
         return self._tickets.get((ticket.user, ticket.ticket_id)) is ticket
 
-    def _is_first(self, ticket: Ticket) -> bool:
+    def _is_first(self, ticket: QueueTicket) -> bool:
         # A ticket waits only for lower ones, even if a higher one has its turn already, so no waits form a circle.
         return not any(self.queues[key].blocks(ticket, writes=writes) for key, writes in ticket.keys.items())
 
-    def _renew(self, ticket: Ticket) -> None:
+    def _renew(self, ticket: QueueTicket) -> None:
         if ticket.expiry is not None:
             ticket.expiry.cancel()
         ticket.expiry = asyncio.get_running_loop().call_later(LEASE_S, self._remove, ticket)
 
-    def _add(self, ticket: Ticket) -> None:
+    def _add(self, ticket: QueueTicket) -> None:
         """Raises Overloaded."""
         weight = ticket.weight
         if self._weight + self._weight_by_user[ticket.user] + 2 * weight > WEIGHT_MAX:
@@ -184,7 +184,7 @@ class Turns:
         for key, writes in ticket.keys.items():
             insort(self.queues.setdefault(key, KeyQueue()).tickets(writes=writes), ticket)
 
-    def _remove(self, ticket: Ticket) -> None:
+    def _remove(self, ticket: QueueTicket) -> None:
         assert self._is_queued(ticket), "a ticket is removed twice"
         assert ticket.expiry is not None, "a queued ticket has no lease"
         ticket.expiry.cancel()

@@ -22,7 +22,7 @@ INDEXED_PREFIX_BYTES_MAX = 64
 """Longer prefixes are indexed by their beginning. It limits the lookups for one change (P8)."""
 
 
-class Selection(NamedTuple):
+class WatchSelection(NamedTuple):
     """A key, a prefix, or a value in an `index`.
 
     For a declared index it has its id, its stored name, and the `stored` values that the value stands for. Those of a
@@ -63,7 +63,7 @@ class Selection(NamedTuple):
         return kv_pb2.WatchRequest(key=self.value) if self.match == "key" else kv_pb2.WatchRequest(prefix=self.value)
 
 
-ANY_SELECTION = Selection("key", b"")
+ANY_SELECTION = WatchSelection("key", b"")
 """That of the token of a whole stream. No key is empty."""
 
 
@@ -82,7 +82,7 @@ class Watcher:
     """
 
     watch_id: int
-    selection: Selection
+    selection: WatchSelection
     with_previous: bool
     groups: Sequence[int]
     positions: dict[int, int]
@@ -98,17 +98,17 @@ def new_watcher(
     match request.WhichOneof("match"):
         case "key":
             limits.check_key(request.key)
-            selection = Selection("key", request.key)
+            selection = WatchSelection("key", request.key)
             groups = groups[partition_of(request.key, topology.partitions) :][:1]
         case "prefix":
             if request.prefix:
                 limits.check_key(request.prefix)
-            selection = Selection("prefix", request.prefix)
+            selection = WatchSelection("prefix", request.prefix)
         case "index":
             limits.check_indexes([(request.index.name, request.index.value)])
             if len(request.floats) > FIELDS_MAX:
                 raise InvalidRequest(Reason.QUERY_INVALID, f"the value of a watch has at most {FIELDS_MAX} floats")
-            selection = Selection("index", request.index.value, request.index.name)
+            selection = WatchSelection("index", request.index.value, request.index.name)
         case _:
             raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")
     positions = positions_in(request.token, groups, topology) if request.token else {}
@@ -120,7 +120,7 @@ def new_watcher(
     return watcher
 
 
-def fits_token(selection: Selection, token: bytes, topology: Topology) -> bool:
+def fits_token(selection: WatchSelection, token: bytes, topology: Topology) -> bool:
     """True without a token. It must have passed `positions_in`."""
     return not token or selection.accepts(decode_watch_token(token).selection, topology.cluster_id)
 
@@ -178,7 +178,7 @@ class WatcherIndex:
         return [(each, at) for selection, at in positions.items() for each in self._watchers.get(selection, ())]
 
 
-def indexed_as(selection: Selection) -> list[tuple[str, bytes, str]]:
+def indexed_as(selection: WatchSelection) -> list[tuple[str, bytes, str]]:
     if selection.match == "index":
         values = dict.fromkeys(map(first_field, selection.stored or [selection.value]))
         return [("index", value, selection.stored_name or selection.index_name) for value in values]

@@ -15,14 +15,14 @@ from ...api.limits import MIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology
 from ..query.planning.planner import Planner
-from ..router.response_memory import GatheringRoom
+from ..router.response_memory import ResponseMemory
 from ..router.retries import isolated_error
 from ..runtime.event_loop import next_slice
 from .change_feed import ChangeFeed
 from .positions import GroupChanges
 from .selections import Watcher, new_watcher
 from .watched_indexes import WatchedIndexes
-from .watcher_turns import AwaitChanges, Hide, ReportProgress, ServeWatcher, StartWatchers, Turns
+from .watcher_turns import AwaitChanges, Hide, ReportProgress, ServeWatcher, StartWatchers, WatcherTurns
 
 READ_BYTES_EXPECTED = 2 * MIB
 """One change with its previous record. The read of a watcher is counted only when all leaders have answered."""
@@ -48,7 +48,7 @@ class Watches:
         self.topology = topology
         self.limits = limits
         self.rng = rng
-        self.room = GatheringRoom(limits.gathered_bytes_max, READ_BYTES_EXPECTED)
+        self.room = ResponseMemory(limits.gathered_bytes_max, READ_BYTES_EXPECTED)
         self.streams: dict[WatchStream, None] = {}
         self.count = 0
         """The watches of all streams."""
@@ -90,7 +90,7 @@ class WatchStream:
         self._feed = watches.feed
         self._clock = watches.feed.router.clock
         self._caller = caller
-        self._turns = Turns(watches.feed.positions, self._clock.now())
+        self._turns = WatcherTurns(watches.feed.positions, self._clock.now())
         self.watchers: Mapping[int, Watcher] = self._turns.watchers
         self.has_work = asyncio.Event()
         self._ending: deque[tuple[Watcher, RingholdError]] = deque()

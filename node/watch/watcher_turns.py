@@ -24,17 +24,17 @@ Hide: TypeAlias = Callable[[kv_pb2.WatchResponse], None]
 
 
 class ReportProgress(NamedTuple):
-    """Call `Turns.progress`."""
+    """Call `WatcherTurns.progress`."""
 
 
 class StartWatchers(NamedTuple):
-    """Ask the leaders for the revisions of `Turns.unknown_groups`, and call `Turns.start`."""
+    """Ask the leaders for the revisions of `WatcherTurns.unknown_groups`, and call `WatcherTurns.start`."""
 
     watchers: Sequence[Watcher]
 
 
 class ServeWatcher(NamedTuple):
-    """Ask the leaders for the changes of `Positions.uncached`, and call `Turns.page`."""
+    """Ask the leaders for the changes of `Positions.uncached`, and call `WatcherTurns.page`."""
 
     watcher: Watcher
 
@@ -45,7 +45,7 @@ class AwaitChanges(NamedTuple):
     until: float
 
 
-class Turns:
+class WatcherTurns:
     """The watchers of one stream. In a turn each one that is ready gets one response; then new watchers start."""
 
     def __init__(self, positions: Positions, now: float) -> None:

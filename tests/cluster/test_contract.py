@@ -20,7 +20,7 @@ from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 
 from ringhold import Client, ConditionNotMet, InvalidRequest, MutationResult, RequestOutcome, Resolution
 from ringhold.api.errors import in_doubt
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
@@ -402,13 +402,13 @@ def test_the_legacy_contract_works(channels: list[grpc.Channel], gateways: list[
     """api.DistributedStorageEngine on the same port: Set removes index entries, and a missing key is NOT_FOUND."""
     engine = DistributedStorageEngineStub(channels[0])
     gateways[1].Set(kv_pb2.SetRequest(key=b"legacy", value=b"new", indexes=[entry("legacy", b"1")]))
-    assert engine.Get(legacy_pb2.GetRequest(key=b"legacy")).value == b"new"
-    engine.Set(legacy_pb2.SetRequest(key=b"legacy", value=b"old"))
+    assert engine.Get(engine_pb2.GetRequest(key=b"legacy")).value == b"new"
+    engine.Set(engine_pb2.SetRequest(key=b"legacy", value=b"old"))
     assert gateways[2].Get(kv_pb2.GetRequest(key=b"legacy")).value == b"old"
     assert not gateways[2].GetByIndex(kv_pb2.GetByIndexRequest(index="legacy", prefix=b"")).matches
-    engine.Delete(legacy_pb2.DeleteRequest(key=b"legacy"))
-    engine.Delete(legacy_pb2.DeleteRequest(key=b"legacy"))
-    code, _ = refused(lambda: engine.Get(legacy_pb2.GetRequest(key=b"legacy")))
+    engine.Delete(engine_pb2.DeleteRequest(key=b"legacy"))
+    engine.Delete(engine_pb2.DeleteRequest(key=b"legacy"))
+    code, _ = refused(lambda: engine.Get(engine_pb2.GetRequest(key=b"legacy")))
     assert code is grpc.StatusCode.NOT_FOUND
 
 
@@ -421,13 +421,13 @@ def test_the_legacy_contract_finds_keys_by_an_index(channels: list[grpc.Channel]
     ]
     for part in (batch[:1_000], batch[1_000:]):
         KVStub(channels[2]).Batch(kv_pb2.BatchRequest(operations=part))
-    setter.Set(legacy_pb2.SetRequest(key=b"ann", value=b"1", index="team", index_value=b"blue"))
-    setter.Set(legacy_pb2.SetRequest(key=b"00007", value=b"1", index="team", index_value=b"red"))
-    setter.Set(legacy_pb2.SetRequest(key=b"00008", value=b"1"))
-    found = finder.GetByIndex(legacy_pb2.GetByIndexRequest(index="team", value=b"blue")).keys
+    setter.Set(engine_pb2.SetRequest(key=b"ann", value=b"1", index="team", index_value=b"blue"))
+    setter.Set(engine_pb2.SetRequest(key=b"00007", value=b"1", index="team", index_value=b"red"))
+    setter.Set(engine_pb2.SetRequest(key=b"00008", value=b"1"))
+    found = finder.GetByIndex(engine_pb2.GetByIndexRequest(index="team", value=b"blue")).keys
     assert list(found) == [b"%05d" % number for number in range(1_100) if number not in (7, 8)] + [b"ann"]
-    assert not finder.GetByIndex(legacy_pb2.GetByIndexRequest(index="team", value=b"blu")).keys
-    code, info = refused(lambda: setter.Set(legacy_pb2.SetRequest(key=b"ann", index_value=b"blue")))
+    assert not finder.GetByIndex(engine_pb2.GetByIndexRequest(index="team", value=b"blu")).keys
+    code, info = refused(lambda: setter.Set(engine_pb2.SetRequest(key=b"ann", index_value=b"blue")))
     assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INDEX_NAME_INVALID")
 
 

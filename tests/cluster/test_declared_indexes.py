@@ -8,7 +8,7 @@ from support.nodes import run_ringhold, wait_until
 
 from ringhold import AsyncClient, ChangeRefused, Client, ClientConfig, Conflict, InvalidRequest, Set
 from ringhold.api.client._core import page_calls
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
 
 pytestmark = pytest.mark.long
@@ -58,10 +58,10 @@ def test_every_kind_of_write_maintains_an_index(shared_three):
         client.set("{w}2", '{"a": ["y", "z"]}', keep_ttl=True)
         with grpc.insecure_channel(shared_three[0].grpc) as channel:
             legacy = DistributedStorageEngineStub(channel)
-            legacy.Set(legacy_pb2.SetRequest(key=b"{w}7", value=b'{"a": "y"}'))
+            legacy.Set(engine_pb2.SetRequest(key=b"{w}7", value=b'{"a": "y"}'))
             with pytest.raises(grpc.RpcError, match="takes no explicit entries"):
-                legacy.Set(legacy_pb2.SetRequest(key=b"{w}8", index="writes", index_value=b"y"))
-            keys = legacy.GetByIndex(legacy_pb2.GetByIndexRequest(index="writes", value=b"y")).keys
+                legacy.Set(engine_pb2.SetRequest(key=b"{w}8", index="writes", index_value=b"y"))
+            keys = legacy.GetByIndex(engine_pb2.GetByIndexRequest(index="writes", value=b"y")).keys
         assert keys == [b"{w}1", b"{w}2", b"{w}5", b"{w}7"]
         assert client.admin.explain("{w}5").indexes == {"other": [b"o"], "writes": [b"y"]}
 
@@ -120,7 +120,7 @@ def test_the_original_service_finds_numbers_and_booleans(shared_three):
         service = DistributedStorageEngineStub(channel)
 
         def keys(index, value):
-            return service.GetByIndex(legacy_pb2.GetByIndexRequest(index=index, value=value)).keys
+            return service.GetByIndex(engine_pb2.GetByIndexRequest(index=index, value=value)).keys
 
         client.create_index("untyped", prefix="untyped/", fields=["a"])
         records = client.namespace("untyped/").with_codec("json")

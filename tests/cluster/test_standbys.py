@@ -29,7 +29,7 @@ from ringhold.api import backup
 from ringhold.api.backup import creating
 from ringhold.api.backup.contents import ArchivedIndex
 from ringhold.api.backup.continuous import following, promotion_plans, whole_instants
-from ringhold.api.backup.continuous.tickets import Ticket
+from ringhold.api.backup.continuous.tickets import FreezeTicket
 from ringhold.api.backup.restored_quotas import present_quotas
 from ringhold.api.bulk import export_file
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
@@ -86,7 +86,7 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
         assert calls.mode() == mode
 
     refused(backup.BackupNotFound, "lacks the ticket's restore point.*longer --wait")
-    of_copied_disks = Ticket.parse(stale)._replace(created_ms=Ticket.parse(ticket).created_ms)
+    of_copied_disks = FreezeTicket.parse(stale)._replace(created_ms=FreezeTicket.parse(ticket).created_ms)
     refused(backup.BackupNotFound, "lacks the ticket's restore point", ticket=str(of_copied_disks))
     refused(backup.BackupNotFound, "none shows that the source is still frozen.*--wait above the lag", ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at and --as-is", None)

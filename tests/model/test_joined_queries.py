@@ -11,11 +11,11 @@ from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index, RingholdError, Set
-from ringhold.api._internal.wire import joining
+from ringhold.api._internal.wire import coalescing
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.scatter_gather import ScatterGather
 
 from .cluster import Cluster, World
 
@@ -96,7 +96,7 @@ async def test_strings_that_also_match_numbers_and_booleans_are_coalesced(fields
         alone = [await ask(text) for text in texts]
         assert [len(each.matches) for each in alone] == [3, 6, 6, 3, 3, 3, 0]
         assert await asyncio.gather(*map(ask, texts)) == alone
-        assert gateway.joins.joined == len(texts) - 1
+        assert gateway.coalescer.joined == len(texts) - 1
 
 
 class Order(BaseModel):
@@ -160,7 +160,7 @@ async def test_many_callers_share_few_requests_however_slow_nine_nodes_are(monke
     async with shop(nodes=9) as (cluster, client):
         await outcome(find(client, "a"))
         sizes = [await queries_per_request(cluster, client, latency_s) for latency_s in (0.01, 0.2)]
-        monkeypatch.setattr(joining, "CROWDED_COLLECTING_S_MAX", 0.0)
+        monkeypatch.setattr(coalescing, "CROWDED_COLLECTING_S_MAX", 0.0)
         without = await queries_per_request(cluster, client, 0.2)
     assert min(sizes) > 20
     assert without < 10
@@ -192,7 +192,7 @@ async def test_a_gateway_spends_no_short_timeout_on_collecting_for_another_calle
     """An answer takes half of that timeout, and two requests are in flight. A client joins only equal timeouts."""
     async with shop(nodes=1) as (_, client):
         expected = await outcome(find(client, "a"))
-        gather = Coverage.gather
+        gather = ScatterGather.gather
 
         async def slowly(*arguments):
             await pass_time(0.2)
@@ -202,7 +202,7 @@ async def test_a_gateway_spends_no_short_timeout_on_collecting_for_another_calle
             await pass_time(after_s)
             return await outcome(find(client, "a", timeout=timeout))
 
-        monkeypatch.setattr(Coverage, "gather", slowly)
+        monkeypatch.setattr(ScatterGather, "gather", slowly)
         assert await asyncio.gather(call(0, 7), call(0.005, 8), call(0.04, 9), call(0.05, 0.39)) == [expected] * 4
 
 
@@ -335,6 +335,6 @@ async def test_that_check_fails_if_a_member_joins_a_request_in_flight(monkeypatc
             party._shape.collecting = None
         return party.members
 
-    monkeypatch.setattr(joining.Party, "close", close)
+    monkeypatch.setattr(coalescing.LookupGroup, "close", close)
     with pytest.raises(AssertionError, match="k-"):
         await check_that_writes_are_found()

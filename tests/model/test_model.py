@@ -9,7 +9,7 @@ from model.runs import draw_steps, run_seed, shrunk
 from model.worlds import draw_world
 from simulation.bugs.planted_bugs import ALL_BUGS
 
-from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
+from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, METHODS, SIMPLE, USAGE
 
 # Drawn calls make these mistakes on purpose.
 pytestmark = pytest.mark.filterwarnings(
@@ -46,7 +46,7 @@ LEFT_OUT = {
         f"{BACKUPS}/{name}" for name in ("KeepInstant", "PrepareRestore", "RestoreRecords", "AdvanceStandby")
     ],
     "it changes only the status": [f"{BACKUPS}/RecordBackup"],
-    "the client does not call them": [f"{LEGACY}/{name}" for name in ("Get", "Set", "Delete", "GetByIndex")],
+    "the client does not call them": [f"{SIMPLE}/{name}" for name in ("Get", "Set", "Delete", "GetByIndex")],
 }
 
 

@@ -180,7 +180,7 @@ async def test_a_lookup_through_a_claim_and_a_stale_page_have_the_filter():
 async def test_a_scanning_count_respects_expiry_segments_rights_and_allow_partial(monkeypatch):
     async with cluster() as made:
         node = made.node(0)
-        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_counted_max=2))
+        monkeypatch.setattr(node.gateway._scatter_gather, "limits", Limits(page_counted_max=2))
         await store(node, {b"%b/%d" % (owner, n): "x" for owner in (b"ann", b"bob") for n in range(9)}, state="open")
 
         async def count(**options):

@@ -24,7 +24,7 @@ from ringhold.node.gateway.bulk import delete_matches, key_pages
 from ringhold.node.indexes import builder, coordinator, rights, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
 from ringhold.node.query.execution.key_walk import KeyWalk
-from ringhold.node.query.execution.pipeline_types import Selection
+from ringhold.node.query.execution.pipeline_types import QuerySelection
 from ringhold.node.query.execution.walk_positions import WalkPosition
 from ringhold.node.query.leader import local_query
 from ringhold.node.reading.assumed_indexes import CatalogDiffers
@@ -227,7 +227,7 @@ async def test_the_scan_of_a_sweep_notices_the_switch():
 
         plan = await gateway._planner.run(query, gateway._topology(), soon(node), unanswered)
         await rebuilt(node)
-        sweep = KeyWalk(coverage=gateway._coverage, selection=Selection(plan), deadline=soon(node))
+        sweep = KeyWalk(scatter_gather=gateway._scatter_gather, selection=QuerySelection(plan), deadline=soon(node))
         with pytest.raises(CatalogDiffers):
             await sweep.next_keys(WalkPosition(done=len(plan.groups) - 1, span=1, must_scan=True))
 

@@ -261,8 +261,8 @@ async def test_a_call_waits_for_the_lock_of_a_transaction_and_tests_what_that_ha
 async def test_a_job_that_moves_behind_the_pages_of_the_query_is_found():
     async with cluster(1) as made:
         node = await with_jobs(made, {})
-        coverage, pages = node.gateway._coverage, []
-        coverage.limits = replace(coverage.limits, page_examined_max=2)
+        scatter_gather, pages = node.gateway._scatter_gather, []
+        scatter_gather.limits = replace(scatter_gather.limits, page_examined_max=2)
         await store(node, {b"{one}%d" % rank: rank for rank in range(1, 30)}, n=1)
         await store(node, {b"{one}moving": 99})
 
@@ -282,8 +282,8 @@ async def test_a_job_that_moves_behind_the_pages_of_the_query_is_found():
 async def test_only_a_job_that_moves_behind_the_pages_of_the_query_may_wait_for_the_next_call(rank):
     async with cluster(1) as made:
         node = await with_jobs(made, {})
-        coverage, pages = node.gateway._coverage, []
-        coverage.limits = replace(coverage.limits, page_examined_max=2)
+        scatter_gather, pages = node.gateway._scatter_gather, []
+        scatter_gather.limits = replace(scatter_gather.limits, page_examined_max=2)
         await store(node, {b"{one}%d" % each: each for each in range(1, 30)}, n=1)
         await store(node, {b"{one}early": 40, b"{one}late": 50})
 
@@ -302,11 +302,11 @@ async def test_a_job_that_moves_within_a_page_that_skips_hidden_keys_is_found():
     ann = Permissions("ann", dict.fromkeys(Right, (b"",)) | {Right.READ: (b"m",)})
     async with cluster(1) as made:
         node = await with_jobs(made, {})
-        coverage, reads = node.gateway._coverage, []
-        coverage.limits = replace(coverage.limits, page_examined_max=2)
+        scatter_gather, reads = node.gateway._scatter_gather, []
+        scatter_gather.limits = replace(scatter_gather.limits, page_examined_max=2)
         await store(node, {b"m{one}%d" % rank: rank for rank in range(1, 30)}, n=1)
         await store(node, {b"m{one}moving": 99})
-        gather = coverage.gather
+        gather = scatter_gather.gather
 
         async def moving(*arguments, **options):
             reads.append(1)
@@ -314,7 +314,7 @@ async def test_a_job_that_moves_within_a_page_that_skips_hidden_keys_is_found():
                 await store(node, {b"m{one}moving": 0})
             return await gather(*arguments, **options)
 
-        coverage.gather = moving
+        scatter_gather.gather = moving
         request = adding()
         request.criteria.prefix = b"m"
         assert [await take(node, request, ann) for _ in range(2)] == [b"m{one}moving", b""]

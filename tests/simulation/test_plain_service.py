@@ -6,8 +6,8 @@ import pytest
 from simulation.workloads.mixed_run import MixedRun, run_mixed
 from simulation.workloads.swarm import Draw
 
-from ringhold.api._internal.wire import joining
-from ringhold.api._internal.wire.joined_pages import Member
+from ringhold.api._internal.wire import coalescing
+from ringhold.api._internal.wire.coalesced_pages import CoalescedLookup
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame
 from ringhold.node.peers.exchange import RequestQueue
 
@@ -32,7 +32,7 @@ def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.
         await run.start()
         await run.work_before_faults(6)
         await run.finish()
-        joined.extend(each.node.gateway.joins.joined for each in run.simulator.machines)
+        joined.extend(each.node.gateway.coalescer.joined for each in run.simulator.machines)
 
     monkeypatch.setattr(RequestQueue, "take_frame", recording)
     assert run_mixed(healthy(0), script).violations == []
@@ -44,21 +44,21 @@ def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.
 def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug leaves a party open after its request was sent."""
 
-    def close(party: joining.Party) -> Sequence[Member]:
+    def close(party: coalescing.LookupGroup) -> Sequence[CoalescedLookup]:
         party._asking = party.members
         party._shape.sent.add(party)
         if len(party.members) == 1:
             party._shape.collecting = None
         return party.members
 
-    def end(party: joining.Party) -> None:
+    def end(party: coalescing.LookupGroup) -> None:
         if party._shape.collecting is party:
             party._shape.collecting = None
         party.is_closed = True
         original_end(party)
 
-    original_end = joining.Party.end
-    monkeypatch.setattr(joining.Party, "close", close)
-    monkeypatch.setattr(joining.Party, "end", end)
+    original_end = coalescing.LookupGroup.end
+    monkeypatch.setattr(coalescing.LookupGroup, "close", close)
+    monkeypatch.setattr(coalescing.LookupGroup, "end", end)
     violations = (each for seed in SEEDS for each in run_mixed(healthy(seed)).violations)
     assert "is missing" in next(violations, "")

@@ -50,7 +50,7 @@ async def test_counts_and_walks_have_each_readable_record_once_although_it_moves
     keys = [b"{t}%c/%d" % (owner, number) for owner in b"abc" for number in range(5)]
     async with cluster(1) as made:
         node, ranks = made.node(0), count()
-        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3, page_counted_max=3))
+        monkeypatch.setattr(node.gateway._scatter_gather, "limits", Limits(page_examined_max=3, page_counted_max=3))
         monkeypatch.setattr(continued_counts, "SORTED_ENTRIES_MAX", sorted_max)
         monkeypatch.setattr(visible_matches, "SKIPPING_S_MAX", 0)
 
@@ -90,7 +90,7 @@ async def test_counts_and_walks_have_each_readable_record_once_although_it_moves
 async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records_of_others(monkeypatch):
     async with cluster(1) as made:
         node = made.node(0)
-        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3, sort_examined_max=3))
+        monkeypatch.setattr(node.gateway._scatter_gather, "limits", Limits(page_examined_max=3, sort_examined_max=3))
         query = with_encrypted_tokens(node.gateway.query, ClusterSecrets([b"secret"]))
 
         async def store(owner, count):
@@ -147,7 +147,7 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
 async def test_a_union_hides_the_keys_of_each_index_and_needs_the_right_for_each(monkeypatch):
     async with cluster(1) as made:
         node = made.node(0)
-        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3))
+        monkeypatch.setattr(node.gateway._scatter_gather, "limits", Limits(page_examined_max=3))
         for name, prefix, field in (("shared own", b"ann/", "a"), ("shared", b"", "b"), ("private", b"", "c")):
             definition = {"name": name, "prefix": prefix, "fields": [field, "n"]}
             await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node), None)

@@ -24,7 +24,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.indexes import builder, service
 from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
-from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.scatter_gather import ScatterGather
 from ringhold.node.query.execution.unique_lookup import UniqueLookups
 from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.storage.keyspace import escape
@@ -261,30 +261,30 @@ async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_differen
         early = group_of(key := key_outside(claim_group("x")))
         late = group_of(twin := key_outside(claim_group("x"), early))
         await store(node := made.node(0), {twin: "twin", b"{%b}2" % twin: "twin"})
-        held, claim_entries, gather = {late}, builder.claim_entries, Coverage.gather
+        held, claim_entries, gather = {late}, builder.claim_entries, ScatterGather.gather
 
         async def claim_unless_held(step, group, *others):
             if step.records and group in held:
                 raise RingholdError("OVERLOADED", "not yet")
             await claim_entries(step, group, *others)
 
-        async def gather_across_builds(coverage, groups, spec, request, _deadline):
-            monkeypatch.setattr(Coverage, "gather", gather)
-            await gather(coverage, [early], spec, request, soon(node))
+        async def gather_across_builds(scatter_gather, groups, spec, request, _deadline):
+            monkeypatch.setattr(ScatterGather, "gather", gather)
+            await gather(scatter_gather, [early], spec, request, soon(node))
             held.clear()
             await settled(node)
             await store(node, {twin: None, key: "x"})  # a failed index claims nothing
             held.add(early)
             await create(node)
             await pass_time(3)
-            return await gather(coverage, [each for each in groups if each != early], spec, request, soon(node))
+            return await gather(scatter_gather, [each for each in groups if each != early], spec, request, soon(node))
 
         monkeypatch.setattr(builder, "claim_entries", claim_unless_held)
         await create(node)
         await pass_time(3)
         with pytest.raises(RingholdError, match="is BUILDING"):
             await look_up(node, "x")  # it teaches the gateway the definition
-        monkeypatch.setattr(Coverage, "gather", gather_across_builds)
+        monkeypatch.setattr(ScatterGather, "gather", gather_across_builds)
         for _ in range(2):
             with pytest.raises(RingholdError, match="is BUILDING"):
                 await look_up(node, "x")

@@ -19,7 +19,7 @@ from ringhold.api.client._core.page_routes import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.query.execution import pipeline
-from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.scatter_gather import ScatterGather
 from ringhold.node.query.execution.unique_values import Draft, Settling
 from ringhold.ring.access import Permissions, Right
 
@@ -62,7 +62,7 @@ async def counted_by_value(node):
 
 def between_partitions(monkeypatch, write):
     """The next page reads the partition of EARLY before the write, and the others after it."""
-    gather, writes = Coverage.gather, [write]
+    gather, writes = ScatterGather.gather, [write]
 
     async def gather_in_two(self, groups, *others):
         if not writes:
@@ -75,7 +75,7 @@ def between_partitions(monkeypatch, write):
         after.counts |= before.counts
         return after
 
-    monkeypatch.setattr(Coverage, "gather", gather_in_two)
+    monkeypatch.setattr(ScatterGather, "gather", gather_in_two)
 
 
 MOVES = {

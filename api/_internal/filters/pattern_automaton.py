@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeAlias
 from ...limits import MIB
 from ..slicing import WORK_PER_STEP, Sliced
 from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterSet, case_variants, kind_of
-from .pattern_starts import SCANNED_PER_WORK, Shape, StartFinder, folded, shape_of
+from .pattern_starts import SCANNED_PER_WORK, MatchShape, StartFinder, folded, shape_of
 from .pattern_syntax import Instruction, Operation, Program
 
 CACHE_BYTES_MAX = 2 * MIB
@@ -181,7 +181,7 @@ class _Positions:
 
 def build_automaton(program: Program) -> Sliced["Automaton"]:
     positions = _Positions(program)
-    shapes: list[Shape] = []
+    shapes: list[MatchShape] = []
     for instruction in program.instructions:
         positions.add(instruction)
         shapes.append(shape_of(instruction, shapes))
@@ -193,7 +193,7 @@ def build_automaton(program: Program) -> Sliced["Automaton"]:
 class Automaton:
     """Paused searches and threads can share one, because a state stays valid after the cache has dropped it."""
 
-    def __init__(self, *, positions: _Positions, shape: Shape, work_type: type[int]) -> None:
+    def __init__(self, *, positions: _Positions, shape: MatchShape, work_type: type[int]) -> None:
         self._states: dict[tuple[int, str], _State] = {}
         self._symbols: dict[str, tuple[int, str]] = {}
         """The positions that accept each symbol, and its kind."""

@@ -14,7 +14,7 @@ SCANNED_PER_WORK = 8
 """The characters that a substring search passes."""
 
 
-class Shape(NamedTuple):
+class MatchShape(NamedTuple):
     """Each match of a part of a pattern equals one of `exact` or starts with one of `prefixes`, apart from case.
 
     It has at most `width` characters.
@@ -34,34 +34,38 @@ _SINGLE_FOLDS = {"\u0130": "i", "\u0131": "i", "\u00df": "s", "\u1e9e": "s"}
 """To `re`, the Turkish letters are cases of i. A sharp s would fold to two characters."""
 
 
-def shape_of(instruction: Instruction, operands: list[Shape]) -> Shape:
+def shape_of(instruction: Instruction, operands: list[MatchShape]) -> MatchShape:
     """Pops the operands of the instruction from the stack."""
     if isinstance(instruction, str):
-        return Shape(1, exact=frozenset(instruction))
+        return MatchShape(1, exact=frozenset(instruction))
     if isinstance(instruction, CharacterSet):
-        return Shape(1, exact=frozenset(instruction.literal)) if instruction.literal else Shape(1, prefixes=_EMPTY)
+        return (
+            MatchShape(1, exact=frozenset(instruction.literal))
+            if instruction.literal
+            else MatchShape(1, prefixes=_EMPTY)
+        )
     if isinstance(instruction, int):
         del operands[-instruction:]
-        return Shape(instruction, prefixes=_EMPTY)
+        return MatchShape(instruction, prefixes=_EMPTY)
     if isinstance(instruction, Assertion) or instruction is Operation.EMPTY:
-        return Shape(0, exact=_EMPTY)
+        return MatchShape(0, exact=_EMPTY)
     right = operands.pop()
     if instruction is Operation.LOOP:
-        return Shape(inf if right.width else 0, prefixes=right.starts)
+        return MatchShape(inf if right.width else 0, prefixes=right.starts)
     if instruction is Operation.SEQUENCE:
         return _sequence(operands.pop(), right)
-    left = operands.pop() if instruction is Operation.EITHER else Shape(0, exact=_EMPTY)
-    either = Shape(max(left.width, right.width), left.exact | right.exact, left.prefixes | right.prefixes)
-    return either if len(either.starts) <= STARTS_MAX else Shape(either.width, prefixes=_EMPTY)
+    left = operands.pop() if instruction is Operation.EITHER else MatchShape(0, exact=_EMPTY)
+    either = MatchShape(max(left.width, right.width), left.exact | right.exact, left.prefixes | right.prefixes)
+    return either if len(either.starts) <= STARTS_MAX else MatchShape(either.width, prefixes=_EMPTY)
 
 
-def _sequence(left: Shape, right: Shape) -> Shape:
+def _sequence(left: MatchShape, right: MatchShape) -> MatchShape:
     width = left.width + right.width
     count = len(left.prefixes) + len(left.exact) * len(right.starts)
     if count > STARTS_MAX or left.width >= START_CHARACTERS_MAX:
-        return Shape(width, prefixes=left.starts)
+        return MatchShape(width, prefixes=left.starts)
     exact = frozenset(head + tail for head in left.exact for tail in right.exact)
-    return Shape(width, exact, left.prefixes | {head + tail for head in left.exact for tail in right.prefixes})
+    return MatchShape(width, exact, left.prefixes | {head + tail for head in left.exact for tail in right.prefixes})
 
 
 def folded(text: str) -> str:

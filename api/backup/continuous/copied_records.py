@@ -16,7 +16,7 @@ from ..contents import ArchivedRecord
 from ..errors import BackupError
 from ..instants import records_in_page
 from ..patience import Patience
-from ..selection import Selection, in_batches, size_of
+from ..selection import RestoreSelection, in_batches, size_of
 from ..workers import SegmentWorkers
 from .copied_indexes import CopiedIndexes
 from .spool import Spool
@@ -30,7 +30,7 @@ class RecordCopier:
         self,
         *,
         client: Client,
-        selection: Selection,
+        selection: RestoreSelection,
         patience: Patience,
         indexes: CopiedIndexes,
         bytes_per_s_max: int | None,
@@ -93,7 +93,7 @@ class RecordCopier:
         return self._calls.restore([*deleted, *live], overwrite=True, standby_step=step).failures
 
 
-def live_among(changes: Iterable[ArchivedRecord], selection: Selection) -> list[BackupRecord]:
+def live_among(changes: Iterable[ArchivedRecord], selection: RestoreSelection) -> list[BackupRecord]:
     """The records to send for changes in any segments. The other changes are deletions."""
     segments = selection.inventory.segments
     live: list[BackupRecord] = []

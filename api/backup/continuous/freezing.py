@@ -19,7 +19,7 @@ from .moments import time_text
 from .points import BackupPoint
 from .series import newest_points
 from .slots import lacks_slot
-from .tickets import SourceTime, Ticket
+from .tickets import FreezeTicket, SourceTime
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
@@ -77,7 +77,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
     point = FrozenPoint(last.created_ms)
-    point.ticket = str(Ticket.of(last, source_time))
+    point.ticket = str(FreezeTicket.of(last, source_time))
     return point
 
 

@@ -36,7 +36,7 @@ from .series import newest_points, point_named
 from .spool import Spool
 from .standby import Standby
 from .states import PointChain
-from .tickets import Ticket
+from .tickets import FreezeTicket
 
 LATE_POINT_MS_MAX = 5_000
 """A backup that was made before the next point was so late has no more than any failover loses."""
@@ -107,7 +107,7 @@ class PromotionPlanner:
         self._events = events
         self._at_ms = time_ms_of(at)
         self._force = force
-        self._ticket = None if ticket is None else Ticket.parse(ticket)
+        self._ticket = None if ticket is None else FreezeTicket.parse(ticket)
         self._began_ms = now_ms()
         if destination is None and self._at_ms != LATEST_MS:
             raise InvalidBackupOptions("--at needs the destination")

@@ -21,7 +21,7 @@ from ..instants import LeasedInstant, begin_instant
 from ..patience import Patience
 from ..restore_options import RestoreOptions
 from ..restored_quotas import change_quota, plan_quotas, present_quotas
-from ..selection import Selection, in_batches
+from ..selection import RestoreSelection, in_batches
 from ..workers import BackupEvents
 from .changes import changes_since
 from .copied_access import plan_access, united
@@ -195,8 +195,8 @@ class Standby:
         self.position = self.position.applied(whole, problems)
         self.save()
 
-    def _selection(self, point: BackupPoint) -> Selection:
-        return Selection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
+    def _selection(self, point: BackupPoint) -> RestoreSelection:
+        return RestoreSelection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
 
     def _raise_revisions(self, point: BackupPoint) -> None:
         highest = max(each.revision for each in point.segments)

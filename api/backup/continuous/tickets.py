@@ -22,7 +22,7 @@ class SourceTime(NamedTuple):
     log_time_ms: int
 
 
-class Ticket(NamedTuple):
+class FreezeTicket(NamedTuple):
     """The fields are those of its point and of a SourceTime. `source` stands for the id of the cluster."""
 
     source: str
@@ -34,11 +34,11 @@ class Ticket(NamedTuple):
     log_time_ms: int
 
     @classmethod
-    def of(cls, point: BackupPoint, source_time: SourceTime) -> "Ticket":
+    def of(cls, point: BackupPoint, source_time: SourceTime) -> "FreezeTicket":
         return cls(short_hash(point.cluster_id), point.frozen_step, point.marker, point.created_ms, *source_time)
 
     @classmethod
-    def parse(cls, text: str) -> "Ticket":
+    def parse(cls, text: str) -> "FreezeTicket":
         """Raises InvalidBackupOptions, also for the empty output of a `freeze` that has failed."""
         found = TICKET.fullmatch(text.strip())
         if found is not None and short_hash(found[1]).startswith(found[2]):

@@ -14,8 +14,8 @@ from .._core.window import INTERVAL_S, Place, Traffic, Window
 from .connections import AsyncWakeup, may_wait_for_calls, pause_before_refusal
 
 if TYPE_CHECKING:
-    from ..._internal.wire.joined_pages import Member
-    from ..._internal.wire.joining import Shape
+    from ..._internal.wire.coalesced_pages import CoalescedLookup
+    from ..._internal.wire.coalescing import CoalescingState
     from .._core.page_calls import PageCall
     from .run import AsyncRun
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 async def run_in_flow(traffic: Traffic, call: Call[Result], run: "AsyncRun") -> Result:
     """Carries out a call that has a `lane`. Raises Overloaded if it is not sent, and else as `run`."""
     page = cast("PageCall[Result]", call)
-    if call.may_be_joined and (member := page.as_member(traffic.shapes)) is not None:
+    if call.may_be_coalesced and (member := page.as_member(traffic.shapes)) is not None:
         shape = traffic.shapes.get(member.shape)
         if shape is not None and not shape.owes and (not shape.is_busy or may_wait_for_calls(run_in_flow)):
             return await _run_in_party(traffic, page, run, shape, member)
@@ -31,7 +31,7 @@ async def run_in_flow(traffic: Traffic, call: Call[Result], run: "AsyncRun") -> 
 
 
 async def _run_in_party(
-    traffic: Traffic, call: "PageCall[Result]", run: "AsyncRun", shape: "Shape", member: "Member"
+    traffic: Traffic, call: "PageCall[Result]", run: "AsyncRun", shape: "CoalescingState", member: "CoalescedLookup"
 ) -> Result:
     signal, began_at = AsyncWakeup(), traffic.now()
     member.wake = signal.set
@@ -60,7 +60,9 @@ async def _run_in_party(
     return await _result_after_party(traffic, call, run, member)
 
 
-async def _result_after_party(traffic: Traffic, call: "PageCall[Result]", run: "AsyncRun", member: "Member") -> Result:
+async def _result_after_party(
+    traffic: Traffic, call: "PageCall[Result]", run: "AsyncRun", member: "CoalescedLookup"
+) -> Result:
     if member.refusal is not None:
         raise member.refusal
     if member.answer is None:

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 from .._core.calls import Call
 from .._core.client_core import ClientCore
 from .._core.read_sets import ReadSet
-from .._core.tickets import Ticket
+from .._core.tickets import TurnTicket
 from .._transport.channels import now_s
 from .connections import AsyncSignal
 
@@ -34,7 +34,7 @@ class AsyncTurn:
     """
 
     def __init__(
-        self, *, queue: "dict[AsyncTurn, None]", ticket: Ticket, run: RunCall, deadline: float, timeout_s: float
+        self, *, queue: "dict[AsyncTurn, None]", ticket: TurnTicket, run: RunCall, deadline: float, timeout_s: float
     ) -> None:
         self.keys: frozenset[bytes] = frozenset()
         self.deadline = deadline

@@ -22,7 +22,7 @@ from .sender import sender_of
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .._core.tickets import Ticket
+    from .._core.tickets import TurnTicket
     from .queries import Query
 
 
@@ -94,7 +94,7 @@ class ModelActions:
         return None if written is None else cast("Record[Any, Any]", collection.decoded(written))
 
     def _store_unreserved(
-        self, store: Callable[..., Record], ticket: "Ticket", reading: Mapping[str, Any], deadline: float
+        self, store: Callable[..., Record], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
     ) -> Record | None:
         """Writes the first match that no other worker has reserved. If there is none, it competes for the first."""
         sender = sender_of(self._collection.client)
@@ -112,7 +112,7 @@ class ModelActions:
         return self._store_first(store, ticket, reading, deadline)
 
     def _store_first(
-        self, store: Callable[..., Record], ticket: "Ticket", reading: Mapping[str, Any], deadline: float
+        self, store: Callable[..., Record], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
     ) -> Record | None:
         """Workers all want the same record. After a conflict they take turns, until one has not had to wait."""
         key = self._selection.prefix or b"/"

@@ -15,8 +15,8 @@ from .._core.window import INTERVAL_S, Place, Traffic, Window
 from .connections import BlockingSignal, may_wait_for_calls, pause_before_refusal
 
 if TYPE_CHECKING:
-    from ..._internal.wire.joined_pages import Member
-    from ..._internal.wire.joining import Shape
+    from ..._internal.wire.coalesced_pages import CoalescedLookup
+    from ..._internal.wire.coalescing import CoalescingState
     from .._core.page_calls import PageCall
     from .run import Run
 
@@ -24,14 +24,16 @@ if TYPE_CHECKING:
 def run_in_flow(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
     """Carries out a call that has a `lane`. Raises Overloaded if it is not sent, and else as `run`."""
     page = cast("PageCall[Result]", call)
-    if call.may_be_joined and (member := page.as_member(traffic.shapes)) is not None:
+    if call.may_be_coalesced and (member := page.as_member(traffic.shapes)) is not None:
         shape = traffic.shapes.get(member.shape)
         if shape is not None and not shape.owes and (not shape.is_busy or may_wait_for_calls(run_in_flow)):
             return _run_in_party(traffic, page, run, shape, member)
     return _run_in_window(traffic, call, run)
 
 
-def _run_in_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", shape: "Shape", member: "Member") -> Result:
+def _run_in_party(
+    traffic: Traffic, call: "PageCall[Result]", run: "Run", shape: "CoalescingState", member: "CoalescedLookup"
+) -> Result:
     signal, began_at = BlockingSignal(), traffic.now()
     member.wake = signal.set
     if shape.try_join(member, call.timeout_s):
@@ -59,7 +61,7 @@ def _run_in_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", shape:
     return _result_after_party(traffic, call, run, member)
 
 
-def _result_after_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", member: "Member") -> Result:
+def _result_after_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", member: "CoalescedLookup") -> Result:
     if member.refusal is not None:
         raise member.refusal
     if member.answer is None:

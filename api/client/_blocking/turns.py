@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 from .._core.calls import Call
 from .._core.client_core import ClientCore
 from .._core.read_sets import ReadSet
-from .._core.tickets import Ticket
+from .._core.tickets import TurnTicket
 from .._transport.channels import now_s
 from .connections import BlockingSignal
 
@@ -35,7 +35,7 @@ class Turn:
     """
 
     def __init__(
-        self, *, queue: "dict[Turn, None]", ticket: Ticket, run: RunCall, deadline: float, timeout_s: float
+        self, *, queue: "dict[Turn, None]", ticket: TurnTicket, run: RunCall, deadline: float, timeout_s: float
     ) -> None:
         self.keys: frozenset[bytes] = frozenset()
         self.deadline = deadline

@@ -225,7 +225,7 @@ class Call(ABC, Generic[Result]):
     lane = ""
     """The window in which the call has yet to get a place (window.py). Empty if it needs none."""
 
-    may_be_joined = False
+    may_be_coalesced = False
     """Only a PageCall may."""
 
     _window: Window | None = None

@@ -57,7 +57,7 @@ from .usage import Usage, UsageCall, usage_of
 from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 if TYPE_CHECKING:
-    from .tickets import Ticket
+    from .tickets import TurnTicket
     from .traced_calls import CallTracer
 
 SELECTING_REQUESTS = (
@@ -202,11 +202,11 @@ class ClientCore:
         call = kind(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
         return noted(self.routing, request, call.with_other_keys(keys[1:]))
 
-    def ticket(self) -> "Ticket":
+    def ticket(self) -> "TurnTicket":
         """A ticket for one call of `transaction`. It is in no queue yet."""
-        from .tickets import Ticket
+        from .tickets import TurnTicket
 
-        return Ticket(self._context)
+        return TurnTicket(self._context)
 
     def get_together(
         self, keys: Sequence[bytes], consistency: Consistency, timeout: Duration | None

@@ -13,8 +13,8 @@ from typing import Any, TypeAlias
 from ....ring.topology import group_of_partition
 from ..._internal.indexes.selections import has_shares
 from ..._internal.wire import page_token
-from ..._internal.wire.joined_pages import Member, joined_request, member_of
-from ..._internal.wire.joining import Party, Shape, observe
+from ..._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, member_of
+from ..._internal.wire.coalescing import CoalescingState, LookupGroup, observe
 from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
 from ..._internal.wire.positions import Cursor, choice_in, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
@@ -91,7 +91,7 @@ class PageCall(ReadCall[Result]):
         """Those whose shares are missing. Empty if a gateway is to be asked."""
         self._shares: list[Any] = []
         self._share_timeout_s = context.config.attempt_timeout_s
-        self.may_be_joined = context.config.coalesce
+        self.may_be_coalesced = context.config.coalesce
 
     @property
     def company(self) -> str:
@@ -100,16 +100,16 @@ class PageCall(ReadCall[Result]):
             return "small equalities"
         return "" if self._query.count_only else "pages"
 
-    def as_member(self, shapes: dict[Hashable, Shape]) -> Member | None:
+    def as_member(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """None unless it is an equality. If the call then asks alone, `shapes` learns from its answer."""
         if (member := member_of(self._query, self._timeout_s)) is not None:
             self._accept = self._parse = partial(_observed, partial(observe, shapes, member), self._accept)
             self._is_small = (shape := shapes.get(member.shape)) is not None and not shape.owes
         return member
 
-    def for_party(self, party: Party, members: Sequence[Member]) -> Call[None]:
+    def for_party(self, party: LookupGroup, members: Sequence[CoalescedLookup]) -> Call[None]:
         """The call that asks for all members. It takes shares or a gateway, as any other."""
-        request = joined_request(members, NODE_LIMITS.page_items_max)
+        request = coalesced_request(members, NODE_LIMITS.page_items_max)
         accept = partial(_observed, party.accept, lambda *_: None)
         call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
         call._is_small = True

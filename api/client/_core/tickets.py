@@ -55,7 +55,7 @@ class Place:
     is_first: bool = False
 
 
-class Ticket:
+class TurnTicket:
     """The ticket of one transaction. `addresses` are the nodes that may have it. Unless it is empty, `end` is due."""
 
     def __init__(self, context: CallContext) -> None:
@@ -99,9 +99,9 @@ class Ticket:
 
 
 class TakeTurnCall:
-    """Sets `Ticket.has_turn` unless a node fails or the deadline passes. Its result is whether it had to wait."""
+    """Sets `TurnTicket.has_turn` unless a node fails or the deadline passes. Its result is whether it had to wait."""
 
-    def __init__(self, *, context: CallContext, ticket: Ticket, keys: dict[bytes, bool], deadline: float) -> None:
+    def __init__(self, *, context: CallContext, ticket: TurnTicket, keys: dict[bytes, bool], deadline: float) -> None:
         self._context = context
         self._ticket = ticket
         self._keys = keys
@@ -167,7 +167,7 @@ class TakeTurnCall:
 class EndTurnCall:
     """Removes a ticket from its nodes. It never fails, because a ticket that stays expires."""
 
-    def __init__(self, context: CallContext, ticket: Ticket) -> None:
+    def __init__(self, context: CallContext, ticket: TurnTicket) -> None:
         self._context = context
         self._ticket = ticket
 

@@ -22,7 +22,7 @@ class TracedCall(Generic[Result]):
     def __init__(self, call: Call[Result], span: trace.Span) -> None:
         self._call = call
         self._span = span
-        self.may_be_joined = getattr(call, "may_be_joined", False) and not span.is_recording()
+        self.may_be_coalesced = getattr(call, "may_be_coalesced", False) and not span.is_recording()
 
     def __getattr__(self, name: str) -> Any:
         """The wait in the window is a part of the span."""

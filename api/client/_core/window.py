@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from ..._internal.wire.joining import Shape
+    from ..._internal.wire.coalescing import CoalescingState
 
 LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (8, 32)}
 """The lowest and the initial limit. A query asks all leaders, a lookup one. Writes need company to share a sync."""
@@ -245,7 +245,7 @@ class Traffic:
         self.now = now
         self.refusing = threading.Lock()
         """Threads whose calls were not sent pass it one by one. None waits for it without a timeout."""
-        self.shapes: dict[Hashable, Shape] = {}
+        self.shapes: dict[Hashable, CoalescingState] = {}
         """Of the equalities that may be joined."""
         self._windows: dict[tuple[str, str], Window] = {}
 

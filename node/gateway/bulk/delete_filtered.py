@@ -24,7 +24,7 @@ from ....ring.topology import Topology
 from ...query.execution.key_walk import KeyWalk, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key, plan_checksum
 from ...query.execution.scan_pages import scanned
-from ...query.execution.scatter_gather import Coverage
+from ...query.execution.scatter_gather import ScatterGather
 from ...query.execution.walk_positions import WalkPosition
 from ...query.planning.criteria_planning import QueryPlan, check_criteria
 from ...query.planning.partitions import Reading
@@ -55,8 +55,8 @@ class NextKeys(NamedTuple):
 class FilteredDeletes:
     """Answers DeleteRange with a filter, and DeleteByCriteria."""
 
-    def __init__(self, *, coverage: Coverage, planner: Planner, deletes: KeyPages) -> None:
-        self._coverage = coverage
+    def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, deletes: KeyPages) -> None:
+        self._scatter_gather = scatter_gather
         self._planner = planner
         self._deletes = deletes
 
@@ -69,7 +69,7 @@ class FilteredDeletes:
         user: Permissions | None,
     ) -> kv_pb2.DeleteRangeResponse:
         """Raises as a scan. Raises Incomplete if the same request should be repeated."""
-        limits = self._coverage.limits
+        limits = self._scatter_gather.limits
         selection = scanned(scan_of(request), topology, limits)
         bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), wanted)
         checksum = plan_checksum(selection.plan, "delete")
@@ -81,7 +81,10 @@ class FilteredDeletes:
                 return kv_pb2.DeleteRangeResponse(count=count)
             start = WalkPosition(0, len(selection.plan.groups), position.following)
         walk = KeyWalk(
-            coverage=self._coverage, selection=selection, deadline=deadline, limits=recheck.page_limits(limits)
+            scatter_gather=self._scatter_gather,
+            selection=selection,
+            deadline=deadline,
+            limits=recheck.page_limits(limits),
         )
         found, following = await walk.next_keys(start)
         if not found and following is None:
@@ -99,7 +102,7 @@ class FilteredDeletes:
         user: Permissions | None,
     ) -> queries_pb2.DeleteByCriteriaResponse:
         """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
-        criteria, limits = request.criteria, self._coverage.limits
+        criteria, limits = request.criteria, self._scatter_gather.limits
         if topology.feature_level < WALKS_LEVEL:
             raise not_enabled(WALKS_LEVEL, topology.feature_level)
         if not criteria.filter:  # often a variable that was not set
@@ -139,9 +142,9 @@ class FilteredDeletes:
         is_by_key = spec.source.before_keys is not None
         if cursor is None or cursor.choice != planned.choice or is_by_key or planned.hides_keys:
             start = None if before is None else before.following
-            return NextKeys(*await walk_criteria(self._coverage, criteria, limits, start, deadline, planned))
+            return NextKeys(*await walk_criteria(self._scatter_gather, criteria, limits, start, deadline, planned))
         spec = spec.with_source(bounds=bounds_from(spec.source.bounds, cursor.edge, descending=False))
-        gathered = await self._coverage.gather(groups, spec, Reading(), deadline)
+        gathered = await self._scatter_gather.gather(groups, spec, Reading(), deadline)
         page = gathered.merge(spec, groups)
         keys = list(dict.fromkeys([pair.partition(END)[2] for pair, _ in page.matches]))
         if not page.more and not cursor.edge:  # each partition was read at one moment, so no record has moved past

@@ -25,7 +25,7 @@ from ...query.execution.counts import can_move, counts_pages
 from ...query.execution.index_pages import page_spec
 from ...query.execution.key_walk import KeyWalk, is_walk
 from ...query.execution.pipeline import Pipeline
-from ...query.execution.pipeline_types import Asking, Selection, plan_checksum
+from ...query.execution.pipeline_types import QueryContext, QuerySelection, plan_checksum
 from ...query.execution.walk_positions import SweepPosition
 from ...query.planning.partitions import Reading
 from ...query.planning.planner import Planner
@@ -58,7 +58,7 @@ class MatchDeletes:
 
     def __init__(self, *, pipeline: Pipeline, planner: Planner, deletes: KeyPages) -> None:
         self._pipeline = pipeline
-        self._coverage = pipeline.coverage
+        self._scatter_gather = pipeline.scatter_gather
         self._planner = planner
         self._deletes = deletes
 
@@ -70,62 +70,62 @@ class MatchDeletes:
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
         check_whole_index(request.query, request.whole_index)
         if request.key_prefix:
-            self._coverage.limits.check_key(request.key_prefix)
+            self._scatter_gather.limits.check_key(request.key_prefix)
         query = request.query
         prefixes = affected_prefixes(user, request.key_prefix)
-        asking = Asking(topology, deadline, user, Reading())
+        context = QueryContext(topology, deadline, user, Reading())
 
         async def answer(plan: Plan) -> kv_pb2.DeleteMatchesResponse:
             if not prefixes:
                 return kv_pb2.DeleteMatchesResponse()
             spec = plan.spec.with_test(key_prefixes=() if b"" in prefixes else prefixes)
-            spec = spec.with_limits(matches_max=self._coverage.limits.page_examined_max)
-            selection = Selection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
+            spec = spec.with_limits(matches_max=self._scatter_gather.limits.page_examined_max)
+            selection = QuerySelection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
             if not request.dry_run:
-                return await self._page(request, selection, asking)
+                return await self._page(request, selection, context)
             if is_walk(request, topology):
-                return await self._walked(request, selection, asking)
-            return await self._counted(request, selection, asking)
+                return await self._walked(request, selection, context)
+            return await self._counted(request, selection, context)
 
         return await self._planner.run_selection(query, topology, deadline, answer, user)
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
         """Raises CatalogDiffers unless these groups have the indexes of the plan."""
         probe = plan.spec.with_source(bounds=NOTHING, ranges=()).with_limits(matches_max=1)
-        await self._coverage.gather(groups, probe, Reading(), deadline)
+        await self._scatter_gather.gather(groups, probe, Reading(), deadline)
 
     async def _walked(
-        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
+        self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
     ) -> kv_pb2.DeleteMatchesResponse:
         """The walk alone, for a client that tests and deletes the records itself."""
         checksum = plan_checksum(selection.plan, "walk", request.key_prefix)
-        keys, token = await self._pipeline.walk(selection, asking, request.page_token, checksum)
+        keys, token = await self._pipeline.walk(selection, context, request.page_token, checksum)
         return kv_pb2.DeleteMatchesResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _counted(
-        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
+        self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
     ) -> kv_pb2.DeleteMatchesResponse:
         plan, token = each_once(selection.plan), request.page_token
         checksum = plan_checksum(plan, "count", request.key_prefix)
-        if counts_pages(selection, asking.topology, token, checksum):
+        if counts_pages(selection, context.topology, token, checksum):
             checksum = plan_checksum(plan, request.query.WhichOneof("match") or "")
-            spec = page_spec(plan, self._coverage.limits.page_items_max, token, checksum)
-            page = (await self._pipeline.page(selection, spec, asking)).page
+            spec = page_spec(plan, self._scatter_gather.limits.page_items_max, token, checksum)
+            page = (await self._pipeline.page(selection, spec, context)).page
             return kv_pb2.DeleteMatchesResponse(
                 count=len(page.matches),
                 next_page_token=page_token.after_page(page, checksum),
                 inexact=can_move(plan.spec) and (page.more or bool(token) or selection.hides_keys),
             )
-        counted = replace(selection, plan=plan, hides_keys=not asking.sees_all)
-        found = await self._pipeline.count(counted, asking, token, checksum)
+        counted = replace(selection, plan=plan, hides_keys=not context.sees_all)
+        found = await self._pipeline.count(counted, context, token, checksum)
         return kv_pb2.DeleteMatchesResponse(
             count=found.count, next_page_token=found.count_token, inexact=found.is_inexact
         )
 
     async def _page(
-        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
+        self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
     ) -> kv_pb2.DeleteMatchesResponse:
-        plan, topology, deadline = selection.plan, asking.topology, asking.deadline
+        plan, topology, deadline = selection.plan, context.topology, context.deadline
         rechecked = each_once(plan)
         test = rechecked.spec.test
         checksum = plan_checksum(plan, "delete", request.key_prefix)
@@ -133,17 +133,17 @@ class MatchDeletes:
         if request.page_token:
             prefixes = test.key_prefixes or b""
             position = self._deletes.decode(request.page_token, checksum, lambda key: key.startswith(prefixes))
-        count = await self._delete_pending(position, rechecked, topology, deadline, asking.user)
+        count = await self._delete_pending(position, rechecked, topology, deadline, context.user)
         if found_by(position, rechecked.spec) != list(test.where):
             position = beginning
-        limits = Recheck.of(test.where, test.filter).page_limits(self._coverage.limits)
+        limits = Recheck.of(test.where, test.filter).page_limits(self._scatter_gather.limits)
         keys: list[bytes] = []
         following, sweep = b"", position.sweep
         if position.following or position is beginning:
             # Every entry of a record must find it: one that is its first by now may lie behind the position.
             of_pages = plan_checksum(rechecked, request.query.WhichOneof("match") or "")
             spec = replace(page_spec(plan, limits.matches_max, position.following, of_pages), limits=limits)
-            page = (await self._pipeline.page(selection, spec, asking)).page
+            page = (await self._pipeline.page(selection, spec, context)).page
             keys = [pair.partition(END)[2] for pair, _ in page.matches]
             following = page_token.after_page(page, of_pages)
             # A page that skips the entries of other keys can consist of several reads.
@@ -151,7 +151,7 @@ class MatchDeletes:
             can_have_missed = not is_one_read and plan.spec.source.before_keys is None
             sweep = SweepPosition(0, len(plan.groups)) if can_have_missed and not following else None
         if sweep is not None and not keys:
-            walk = KeyWalk(coverage=self._coverage, selection=selection, deadline=deadline, limits=limits)
+            walk = KeyWalk(scatter_gather=self._scatter_gather, selection=selection, deadline=deadline, limits=limits)
             keys, reached = await walk.next_keys(sweep.as_walk(walk.prefixes))
             sweep = None if reached is None else SweepPosition.of(reached, walk.prefixes)
         if not keys and not following and sweep is None:

@@ -27,7 +27,7 @@ from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
 from ...query.execution.key_walk import walk_criteria
 from ...query.execution.pipeline_types import is_selected_key
-from ...query.execution.scatter_gather import Coverage
+from ...query.execution.scatter_gather import ScatterGather
 from ...query.execution.walk_positions import WalkPosition
 from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
@@ -91,8 +91,8 @@ async def refuse_filter_notation(merge: bytes) -> None:
 class MatchPatches:
     """Patches the records that meet some criteria."""
 
-    def __init__(self, *, coverage: Coverage, planner: Planner, pages: KeyPages) -> None:
-        self._coverage = coverage
+    def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, pages: KeyPages) -> None:
+        self._scatter_gather = scatter_gather
         self._planner = planner
         self._pages = pages
 
@@ -100,7 +100,7 @@ class MatchPatches:
         self, request: queries_pb2.PatchMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.PatchMatchesResponse:
         """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
-        criteria, limits = request.criteria, self._coverage.limits
+        criteria, limits = request.criteria, self._scatter_gather.limits
         check_criteria(criteria, topology, limits)
         fit_to_level(request.edits, topology.feature_level)
         recheck, checksum = self._identified(request, topology, user)
@@ -120,14 +120,14 @@ class MatchPatches:
             if (position := page.following) is None:
                 return response
         page_limits = None if request.dry_run else recheck.page_limits(limits)
-        find = partial(walk_criteria, self._coverage, criteria, page_limits, position, deadline)
+        find = partial(walk_criteria, self._scatter_gather, criteria, page_limits, position, deadline)
         keys, following = await self._planner.run_criteria(criteria, topology, deadline, user, find)
         if request.dry_run:
             response.count, keys = len(keys), []
         if not keys and following is None:
             return response
         if turn is None and not request.dry_run:
-            read = await self._coverage.router.read(asked_groups(criteria, topology)[0], (), deadline)
+            read = await self._scatter_gather.router.read(asked_groups(criteria, topology)[0], (), deadline)
             turn = Turn(self._pages.new_request_id(), max(1, read.log_time_ms))
         pending = PendingKeys(self._pages.new_request_id(), await self._pages.anchored(keys, topology, deadline), b"")
         response.next_page_token = token_of(PatchPage(pending, following, turn), checksum)
@@ -153,7 +153,7 @@ class MatchPatches:
             if request.HasField("edits"):
                 raise InvalidRequest(Reason.PATCH_INVALID, "only_keys takes no edits")
             return Recheck(CHECK, b"only keys")
-        requested = requested_edits(request.edits, self._coverage.limits, filter_text=filter_text)
+        requested = requested_edits(request.edits, self._scatter_gather.limits, filter_text=filter_text)
         return Recheck(EDIT, checked_ttl(request.edits.new_ttl_ms).to_bytes(NUMBER_BYTES, "big") + requested)
 
     def _decode(self, request: queries_pb2.PatchMatchesRequest, checksum: bytes) -> PatchPage:
@@ -166,7 +166,7 @@ class MatchPatches:
             raise page_token.invalid_token(message) from error
         self._pages.check_keys(page.pending, partial(is_selected_key, request.criteria))
         last_key = page.following.last_key if page.following else b""
-        is_within = last_key.startswith(prefix) and len(last_key) <= self._coverage.limits.key_bytes_max
+        is_within = last_key.startswith(prefix) and len(last_key) <= self._scatter_gather.limits.key_bytes_max
         if (last_key and not is_within) or (page.turn is None) != request.dry_run:
             raise page_token.damaged_token()
         return page

@@ -35,15 +35,15 @@ def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limi
 
 class Aggregates:
     def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
-        self._coverage = pipeline.coverage
+        self._scatter_gather = pipeline.scatter_gather
         self._planner = planner
         self._routes = pipeline.routes
 
     async def page(
         self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.AggregateResponse:
-        """Raises RECORD_NOT_AGGREGATABLE, and as `Planner.run_criteria` and `Coverage.gather`."""
-        limits = self._coverage.limits
+        """Raises RECORD_NOT_AGGREGATABLE, and as `Planner.run_criteria` and `ScatterGather.gather`."""
+        limits = self._scatter_gather.limits
         criteria = request.criteria
         check_criteria(criteria, topology, limits)
         check_aggregation_lists(request, limits)
@@ -67,7 +67,7 @@ class Aggregates:
     async def _answer(
         self, aggregate: AggregateSpec, progress: Progress, checksum: bytes, deadline: float, planned: QueryPlan
     ) -> queries_pb2.AggregateResponse:
-        found = await next_subtotals(self._coverage, planned.plan, aggregate, progress, Reading(), deadline)
+        found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, Reading(), deadline)
         self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
         return queries_pb2.AggregateResponse(
             parts=found.parts,

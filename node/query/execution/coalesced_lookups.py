@@ -9,7 +9,7 @@ numbers or UUIDs. Only calls of one user with the same readable prefixes are coa
 may read all keys. Clients leave the coalescing to the gateway if the user has a rate limit or may not read all keys.
 
 Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
-cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/joining.py has the timing.
+cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/coalescing.py has the timing.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, TypeAlias
 
 from ....api._internal.filters.conditions import Compare, OneOf
-from ....api._internal.wire.joined_pages import Member, joined_request, member_of
-from ....api._internal.wire.joining import Party, Shape, observe
+from ....api._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, member_of
+from ....api._internal.wire.coalescing import CoalescingState, LookupGroup, observe
 from ....api._internal.wire.merge import matches_in
 from ....api._internal.wire.stored_rows import STORED_FORMAT
 from ....api.errors import TRANSIENT_ERRORS, RingholdError
@@ -27,12 +27,12 @@ from ....ring.access import Permissions, Right
 from ....ring.feature_levels import SELECTION_LEVEL
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_iteration
-from .pipeline_types import Asking, Selection
+from .pipeline_types import QueryContext, QuerySelection
 
 Answer: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
 
 
-def may_be_joined(selection: Selection, asking: Asking) -> bool:
+def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
     """Not if one leader can answer, or the index must fit the value. Only its claim finds a unique value (P19)."""
     plan, definition = selection.plan, selection.plan.definition
     if definition is not None and (definition.unique or definition.filter is not None):
@@ -41,12 +41,12 @@ def may_be_joined(selection: Selection, asking: Asking) -> bool:
         return False
     if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
         return False
-    is_enabled = asking.topology.feature_level >= SELECTION_LEVEL
-    is_allowed = asking.sees_all or selection.criteria_prefix is None
+    is_enabled = context.topology.feature_level >= SELECTION_LEVEL
+    is_allowed = context.sees_all or selection.criteria_prefix is None
     return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
 
 
-def _may_share_entries(selection: Selection) -> bool:
+def _may_share_entries(selection: QuerySelection) -> bool:
     """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
     wanted = selection.plan.spec.test.filter
     is_find = selection.criteria_prefix is None
@@ -56,14 +56,14 @@ def _may_share_entries(selection: Selection) -> bool:
     return any(isinstance(each.value, str) for each in operands)
 
 
-class Joins:
+class LookupCoalescer:
     """`joined` counts the requests that have got their answers from a joined one."""
 
     def __init__(self, *, limits: Limits, clock: Clock) -> None:
         self.joined = 0
         self._limits = limits
         self._clock = clock
-        self._shapes: dict[Hashable, Shape] = {}
+        self._shapes: dict[Hashable, CoalescingState] = {}
 
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
         """Returns and raises as `answer`, which serves GetByIndex or Query."""
@@ -76,7 +76,7 @@ class Joins:
             response.ClearField("join_offer")
         return response
 
-    async def _page_of(self, member: Member, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
+    async def _page_of(self, member: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
         shape = self._shapes.get(member.shape)
         if shape is None or shape.owes:
             return await self._alone(member, ask)
@@ -109,15 +109,17 @@ class Joins:
         self.joined += 1
         return _filled(member, *member.answer)
 
-    async def _alone(self, member: Member, ask: Callable[[Any], Awaitable[Any]]) -> Any:
+    async def _alone(self, member: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]]) -> Any:
         response = await ask(member.request)
         if response.join_offer or member.shape in self._shapes:  # a unique lookup has nothing to teach
             observe(self._shapes, member, response, _items_in(member, response))
         return response
 
-    async def _ask_for(self, party: Party, members: Sequence[Member], ask: Callable[[Any], Awaitable[Any]]) -> None:
+    async def _ask_for(
+        self, party: LookupGroup, members: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
+    ) -> None:
         try:
-            response = await ask(joined_request(members, self._limits.page_items_max))
+            response = await ask(coalesced_request(members, self._limits.page_items_max))
         except RingholdError as error:
             party.fail(error)
             if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
@@ -134,14 +136,14 @@ async def _wait(woken: asyncio.Event, seconds: float) -> None:
         timer.cancel()
 
 
-def _items_in(member: Member, response: Any) -> Sequence[Any]:
+def _items_in(member: CoalescedLookup, response: Any) -> Sequence[Any]:
     if member.request.stored_format:
         return matches_in(response.stored)
     messages: Sequence[Any] = response.records if member.field else response.matches
     return messages
 
 
-def _filled(member: Member, response: Any, items: Sequence[Any]) -> Any:
+def _filled(member: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any:
     if not member.request.stored_format:
         (response.records if member.field else response.matches).extend(items)
         return response

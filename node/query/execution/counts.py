@@ -32,8 +32,8 @@ from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.local_query import max_behind_ms
-from .pipeline_types import Asking, Found, Selection
-from .scatter_gather import Coverage, GatheredPage
+from .pipeline_types import QueryContext, QueryResult, QuerySelection
+from .scatter_gather import GatheredPage, ScatterGather
 from .subtotals import Progress, next_subtotals
 from .visible_matches import skipping_until
 
@@ -76,7 +76,7 @@ def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
     return can_move(spec) and topology.feature_level >= WALKS_LEVEL
 
 
-def counts_pages(selection: Selection, topology: Topology, token: bytes, checksum: bytes) -> bool:
+def counts_pages(selection: QuerySelection, topology: Topology, token: bytes, checksum: bytes) -> bool:
     """Whether a count that release 0.3.0 makes of pages of matches does so. Else its tokens have the `checksum`."""
     if token:
         return not page_token.belongs_to(token, checksum)
@@ -93,15 +93,20 @@ def is_aggregated(spec: QuerySpec, topology: Topology, token: bytes, checksum: b
 
 
 async def aggregated_count(
-    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
-) -> Found:
-    """Counts the next records of every node. Raises InvalidRequest, Unsupported, and as `Coverage.gather`."""
-    if asking.topology.feature_level < SCAN_COUNTS_LEVEL:  # an earlier leader would count outside of the key range
-        raise not_enabled(SCAN_COUNTS_LEVEL, asking.topology.feature_level)
-    progress = Progress.decode(token, checksum, coverage.limits) if token else Progress()
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    spec: QuerySpec,
+    context: QueryContext,
+    token: bytes,
+    checksum: bytes,
+) -> QueryResult:
+    """Counts the next records of every node. Raises InvalidRequest, Unsupported, and as `ScatterGather.gather`."""
+    if context.topology.feature_level < SCAN_COUNTS_LEVEL:  # an earlier leader would count outside of the key range
+        raise not_enabled(SCAN_COUNTS_LEVEL, context.topology.feature_level)
+    progress = Progress.decode(token, checksum, scatter_gather.limits) if token else Progress()
     aggregate = AggregateSpec(Aggregation((), ()), selection.key_prefix, spec.test.hash_tag, progress.after)
-    found = await next_subtotals(coverage, selection.plan, aggregate, progress, asking.reading, asking.deadline)
-    return Found(
+    found = await next_subtotals(scatter_gather, selection.plan, aggregate, progress, context.reading, context.deadline)
+    return QueryResult(
         examined=found.gathered.examined,
         gathered=found.gathered,
         count=sum([group.count for part in found.parts for group in part.groups]),
@@ -110,20 +115,27 @@ async def aggregated_count(
 
 
 async def count_page(
-    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
-) -> Found:
-    """Count in the next partitions, or in a part of the next one. Raises InvalidRequest, and as `Coverage.gather`."""
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    spec: QuerySpec,
+    context: QueryContext,
+    token: bytes,
+    checksum: bytes,
+) -> QueryResult:
+    """Count in the next partitions, or in a part of the next one. Raises as `ScatterGather.gather`, InvalidRequest."""
     groups, after = selection.plan.groups, b""
     if token:
         position = page_token.decode_position(token, checksum)
         if (spec.source.index or spec.source.all_indexes) and _is_begun(position):
-            return await _continued(coverage, selection, spec, asking, position_in(token, checksum, Begun), checksum)
+            return await _continued(
+                scatter_gather, selection, spec, context, position_in(token, checksum, Begun), checksum
+            )
         groups, after = decode_count_position(position, groups)
     until = b""
     if after:
         spec = spec.with_source(bounds=bounds_after(spec.source.bounds, after, descending=False))
     asked = groups[:1] if after else groups  # the narrowed bounds hold only for this group
-    gathered = await coverage.gather(asked, spec, asking.reading, asking.deadline)
+    gathered = await scatter_gather.gather(asked, spec, context.reading, context.deadline)
     # The token can name only one position, so the page ends in the first group that was not counted completely.
     missing = set(gathered.missing)
     counts: list[GroupCount] = []
@@ -138,41 +150,46 @@ async def count_page(
     may_be_hidden = len(spec.test.key_prefixes) > 1  # the last pair; only a `Begun` is padded
     if not end.last:
         token = _token_at(groups[len(counts) :], checksum)
-    elif end.mark and not after and (may_be_hidden or must_be_continued(spec, asking.topology)):
+    elif end.mark and not after and (may_be_hidden or must_be_continued(spec, context.topology)):
         token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
     else:
         until = end.last
         token = page_token.encode(page_token.count_position(end.group, until), checksum)
     gathered.missing = [count.group for count in counts if count.group in missing]
-    found = Found(examined=gathered.examined, gathered=gathered, count_token=token)
+    found = QueryResult(examined=gathered.examined, gathered=gathered, count_token=token)
     found.count, found.values, found.indexes = _sums(counts)
     found.is_inexact = can_move(selection.plan.spec) and bool(after or until)
     return found
 
 
 async def visible_count(
-    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
-) -> Found:
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    spec: QuerySpec,
+    context: QueryContext,
+    token: bytes,
+    checksum: bytes,
+) -> QueryResult:
     """Joins the pages of a count, whose number would show how many entries are hidden. See visible_matches.py."""
-    stop_at = skipping_until(coverage.router.clock, asking.deadline)
-    whole = GatheredPage(asking.reading.is_stale)
+    stop_at = skipping_until(scatter_gather.router.clock, context.deadline)
+    whole = GatheredPage(context.reading.is_stale)
     total = 0
     has_inexact = False
     values: Counter[bytes] = Counter()
     while True:
-        found = await count_page(coverage, selection, spec, asking, token, checksum)
+        found = await count_page(scatter_gather, selection, spec, context, token, checksum)
         assert found.gathered is not None
         whole.behind_ms = max_behind_ms((whole.behind_ms, found.gathered.behind_ms))
         total, token = total + found.count, found.count_token
         values.update(found.values)
         has_inexact |= found.is_inexact
         whole.missing += found.gathered.missing
-        if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or coverage.router.clock.now() >= stop_at:
+        if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or scatter_gather.router.clock.now() >= stop_at:
             break
     if token and _is_begun(page_token.decode_position(token, checksum)):
         begun = position_in(token, checksum, Begun)
         token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
-    return Found(gathered=whole, count=total, values=values, count_token=token, is_inexact=has_inexact)
+    return QueryResult(gathered=whole, count=total, values=values, count_token=token, is_inexact=has_inexact)
 
 
 def _is_begun(position: bytes) -> bool:
@@ -181,8 +198,13 @@ def _is_begun(position: bytes) -> bool:
 
 
 async def _continued(
-    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, begun: Begun, checksum: bytes
-) -> Found:
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    spec: QuerySpec,
+    context: QueryContext,
+    begun: Begun,
+    checksum: bytes,
+) -> QueryResult:
     group, groups = begun.group, selection.plan.groups
     if group not in groups:
         raise page_token.damaged_token()
@@ -191,8 +213,8 @@ async def _continued(
     if is_by_index and begun.rebuilds != selection.plan.rebuilds:
         begun = Begun(group, beginnings=begun.beginnings)
     spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.key_prefix))
-    gathered = await coverage.gather([group], spec, asking.reading, asking.deadline)
-    found = Found(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
+    gathered = await scatter_gather.gather([group], spec, context.reading, context.deadline)
+    found = QueryResult(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
     if gathered.missing:
         return found
     if (count := gathered.counts.get(group)) is None or not count.mark:  # an invalid answer of a node
@@ -213,7 +235,7 @@ async def _continued(
     return found
 
 
-def _holding(count: GroupCount, selection: Selection, *, beginnings: int, is_large: bool) -> Begun:
+def _holding(count: GroupCount, selection: QuerySelection, *, beginnings: int, is_large: bool) -> Begun:
     """The position after a count in the order of the index, which has the numbers from the group's beginning on."""
     size = sum([len(value) + MATCH_OVERHEAD_BYTES for value, _ in count.values])
     size += sum([len(each.name.encode()) + MATCH_OVERHEAD_BYTES for each in count.indexes])

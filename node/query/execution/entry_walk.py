@@ -8,21 +8,21 @@ from ....api._internal.wire import page_token
 from ...reading.continued_counts import BY_SCANNING, BY_SORTING
 from ...router.records import incomplete_error
 from ...statemachine.query_spec import WHOLE_PAIR, CountProgress
-from .pipeline_types import Asking, Selection
-from .scatter_gather import Coverage
+from .pipeline_types import QueryContext, QuerySelection
+from .scatter_gather import ScatterGather
 from .visible_matches import skipping_until
 from .walk_positions import WalkPosition
 
 
 async def next_entries(
-    coverage: Coverage, selection: Selection, asking: Asking, start: WalkPosition | None
+    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, start: WalkPosition | None
 ) -> tuple[list[bytes], WalkPosition | None]:
     """As `KeyWalk.next_keys`, but with a pair for each entry. It asks as many partitions as fit in a page."""
-    clock, groups = coverage.router.clock, len(selection.plan.groups)
-    stop_at = skipping_until(clock, asking.deadline)
+    clock, groups = scatter_gather.router.clock, len(selection.plan.groups)
+    stop_at = skipping_until(clock, context.deadline)
     position = start or WalkPosition(0, groups)
     while True:
-        pairs, position = await _step(coverage, selection, asking, position)
+        pairs, position = await _step(scatter_gather, selection, context, position)
         if position.done >= groups:
             return pairs, None
         if pairs or clock.now() >= stop_at:
@@ -30,27 +30,31 @@ async def next_entries(
 
 
 async def _step(
-    coverage: Coverage, selection: Selection, asking: Asking, position: WalkPosition
+    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, position: WalkPosition
 ) -> tuple[list[bytes], WalkPosition]:
     plan = selection.plan
     if not (groups := plan.groups[position.done : position.done + position.span]):
         raise page_token.damaged_token()
     if len(groups) == 1:
-        return await _in_key_order(coverage, selection, asking, groups, position)
-    limit = coverage.limits.page_examined_max
+        return await _in_key_order(scatter_gather, selection, context, groups, position)
+    limit = scatter_gather.limits.page_examined_max
     spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
-    page = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).merge(spec, groups)
+    page = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).merge(spec, groups)
     if page.more:
         return [], replace(position, span=len(groups) // 2)
     return [pair for pair, _ in page.matches], position.after_groups()
 
 
 async def _in_key_order(
-    coverage: Coverage, selection: Selection, asking: Asking, groups: Sequence[int], position: WalkPosition
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    context: QueryContext,
+    groups: Sequence[int],
+    position: WalkPosition,
 ) -> tuple[list[bytes], WalkPosition]:
     progress = CountProgress(BY_SCANNING if position.must_scan else BY_SORTING, position.last_key, selection.key_prefix)
     spec = selection.plan.spec.with_result(count_only=True, counted_fields=WHOLE_PAIR, progress=progress)
-    count = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).counts.get(groups[0])
+    count = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).counts.get(groups[0])
     if count is None or not count.mark:  # an invalid answer of a node
         raise incomplete_error(groups)
     pairs = [pair for pair, _ in count.values]

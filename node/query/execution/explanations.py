@@ -8,11 +8,11 @@ from ..planning.criteria_planning import QueryPlan
 from ..planning.field_bounds import Scope
 from ..planning.index_advice import advice_on
 from ..planning.sort_planning import PlannedSort
-from .pipeline_types import Selection
+from .pipeline_types import QuerySelection
 from .scatter_gather import GatheredPage
 
 
-def explained(selection: Selection) -> kv_pb2.QueryExplanation:
+def explained(selection: QuerySelection) -> kv_pb2.QueryExplanation:
     """The part that the plan tells."""
     plan = selection.plan
     explanation = kv_pb2.QueryExplanation(ranges=len(plan.spec.source.ranges) or 1, partitions=len(plan.groups))

@@ -39,7 +39,7 @@ from ....ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, READ_TOKENS_LEVEL
 from ....ring.topology import Topology
 from ...reading.queries import RANGES_MAX, projected
 from ...router.records import fill_record, is_stale
-from ...router.response_memory import Gathering, GatheringRoom
+from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...runtime.event_loop import next_idle_slice
 from ...runtime.slices import ITEM_WORK, with_pauses
 from ...statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
@@ -47,7 +47,7 @@ from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
 from ...statemachine.range_checks import PartitionDigests
 from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
-from ...transactions.turns import Turns
+from ...transactions.turns import TransactionTurns
 from ..leader.absent_fields import AbsentFields
 from ..leader.sorting import sorted_query
 from ..planning.criteria_planning import Preferences, QueryPlan
@@ -59,7 +59,7 @@ from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort
 from .query_pages import check_query_lists, sort_options
 from .responses import fill_messages
-from .scatter_gather import Coverage
+from .scatter_gather import ScatterGather
 from .sort_warnings import field_warnings
 
 FIRST_PAGE_MATCHES = 16
@@ -114,8 +114,10 @@ class Examination:
         """Of what the queries of a transaction may examine together."""
         return max(self.examined / EXAMINED_MAX, self.examined_bytes / EXAMINED_BYTES_MAX)
 
-    async def run(self, coverage: Coverage, groups: Sequence[int], gathering: Gathering, share_max: float) -> bool:
-        """Returns False if the source has too much. Raises as `Coverage.gather`."""
+    async def run(
+        self, scatter_gather: ScatterGather, groups: Sequence[int], gathering: ResponseReservation, share_max: float
+    ) -> bool:
+        """Returns False if the source has too much. Raises as `ScatterGather.gather`."""
         source, asked = self.source, self._asked
         # Across shards, leaders read ahead in every partition, so their count would not tell what they have skipped.
         leader_skips = bool(source.index and asked.tag)
@@ -123,15 +125,15 @@ class Examination:
         count = min(max(FIRST_PAGE_MATCHES, self._limit) if self._limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
         while True:
             left = max(1, int(share_max * EXAMINED_MAX) + 1 - self.examined)
-            limits = PageLimits(min(count, left), coverage.limits.page_bytes_max, examined_max=left)
+            limits = PageLimits(min(count, left), scatter_gather.limits.page_bytes_max, examined_max=left)
             spec = QuerySpec(source, limits, test, Output(with_records=True))
-            gathered = await coverage.gather(groups, spec, Reading(), asked.deadline)
+            gathered = await scatter_gather.gather(groups, spec, Reading(), asked.deadline)
             page = gathered.merge(spec, groups)
             gathering.add(response_bytes(page.matches))
             if leader_skips:  # the entries of other shards, and the few that were read beyond the page
                 self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
                 self.examined += skipped
-            timeout_s = asked.deadline - coverage.router.clock.now()
+            timeout_s = asked.deadline - scatter_gather.router.clock.now()
             await filter_in_time(self._examine(page.matches), timeout_s, next_idle_slice)
             if self.share > share_max:
                 return False
@@ -192,27 +194,27 @@ class Examination:
 class GuardedQueries:
     """Serves the requests of `Queries/Query` that have `with_read_token`, at one gateway."""
 
-    def __init__(self, *, coverage: Coverage, planner: Planner, turns: Turns) -> None:
-        self._coverage = coverage
+    def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, turns: TransactionTurns) -> None:
+        self._scatter_gather = scatter_gather
         self._planner = planner
         self._turns = turns
-        self._room = GatheringRoom(coverage.limits.gathered_bytes_max // 4)
+        self._room = ResponseMemory(scatter_gather.limits.gathered_bytes_max // 4)
         """For the matches, which are kept from page to page."""
 
     async def answer(
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
-        """Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and `Coverage.gather`."""
+        """Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and `ScatterGather.gather`."""
         tag = tag_of_shard(request.criteria)
         needed_level = READ_TOKENS_LEVEL if tag else CROSS_SHARD_QUERIES_LEVEL
         if topology.feature_level < needed_level:
             raise not_enabled(needed_level, topology.feature_level)
-        check_guarded(request, self._coverage.limits)
+        check_guarded(request, self._scatter_gather.limits)
         criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
         criteria.MergeFrom(request.criteria)
         own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
         asked = Asked(request, tag, order, own_writes, deadline, topology)
-        self._coverage.limits.check_key(turn_key := key_of_query(criteria))
+        self._scatter_gather.limits.check_key(turn_key := key_of_query(criteria))
         preferences = Preferences(order, sort=sort_options(request, Cursor()))
         async with self._room.enter() as gathering:
             answer = partial(self._answer, asked, gathering)
@@ -224,7 +226,9 @@ class GuardedQueries:
             response.last_ticket = max(response.last_ticket, self._turns.last_writer(stripe_of(turn_key)))
         return response
 
-    async def _answer(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> queries_pb2.QueryResponse:
+    async def _answer(
+        self, asked: Asked, gathering: ResponseReservation, planned: QueryPlan
+    ) -> queries_pb2.QueryResponse:
         request = asked.request
         examination, is_in_order = await self._examined(asked, gathering, planned)
         read = await with_pauses(examination.read_ranges(planned))
@@ -236,11 +240,11 @@ class GuardedQueries:
             response.explanation.SetInParent()
             response.explanation.index = planned.plan.index_name if read.index else ""
         steps = results_of(asked, planned, examination.matches, is_in_order=is_in_order)
-        matches = await filter_in_time(steps, asked.deadline - self._coverage.router.clock.now(), next_idle_slice)
+        matches = await filter_in_time(steps, asked.deadline - self._scatter_gather.router.clock.now(), next_idle_slice)
         if request.count_only:
             response.count = len(matches)
             return response
-        if response_bytes(matches) > (bytes_max := self._coverage.limits.message_bytes_max * 3 // 4):
+        if response_bytes(matches) > (bytes_max := self._scatter_gather.limits.message_bytes_max * 3 // 4):
             message = f"a query of a transaction returns at most {bytes_max:,} bytes: give a limit, or count"
             raise InvalidRequest(Reason.ANSWER_TOO_LARGE, message, {"limit": str(bytes_max)})
         if planned.sort is not None and not request.sort_fields:
@@ -248,7 +252,9 @@ class GuardedQueries:
         await fill_messages(partial(add_records, response), matches, planned.plan)
         return response
 
-    async def _examined(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> tuple[Examination, bool]:
+    async def _examined(
+        self, asked: Asked, gathering: ResponseReservation, planned: QueryPlan
+    ) -> tuple[Examination, bool]:
         """That of a source which is small enough, and whether its matches are in the order of the query.
 
         All queries of a transaction share one limit, which the entries of other shards must not use up.
@@ -260,7 +266,7 @@ class GuardedQueries:
                 asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
             )
             share_max = 1.0 if smallest is None else smallest[0].share
-            if await examination.run(self._coverage, planned.plan.groups, gathering, share_max):
+            if await examination.run(self._scatter_gather, planned.plan.groups, gathering, share_max):
                 smallest = examination, is_in_order
                 if examination.skipped <= SKIPPED_FEW:
                     break

@@ -24,14 +24,14 @@ from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, spli
 from ..planning.partitions import Reading, groups_of, reading_of
 from ..planning.plans import Plan
 from ..planning.selection_ranges import bounds_of_keys, fields_of
-from .coalesced_lookups import may_be_joined
+from .coalesced_lookups import may_be_coalesced
 from .counts import count_page
 from .entry_walk import next_entries
 from .key_walk import is_walk
 from .pipeline import Pipeline
-from .pipeline_types import Asking, Selection, has_claims, page_limit, plan_checksum
+from .pipeline_types import QueryContext, QuerySelection, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
-from .scatter_gather import Coverage
+from .scatter_gather import ScatterGather
 from .walk_positions import WalkPosition
 
 
@@ -60,25 +60,27 @@ async def index_page(
     if user is not None and not user.allows(Right.READ):
         plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
         hides_keys = True
-    selection = Selection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
+    selection = QuerySelection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
     is_count = request.count_only or request.count_by_value
-    asking = Asking(topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count)
+    context = QueryContext(
+        topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count
+    )
     if is_count:
-        selection = _within(selection, request, topology, pipeline.coverage.limits)
+        selection = _within(selection, request, topology, pipeline.scatter_gather.limits)
         response.is_within_prefix = bool(request.counted_prefix)
-        await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, asking, response)
+        await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, context, response)
         return response
     checksum = plan_checksum(plan, request.WhichOneof("match") or "", descending=request.descending)
-    limit = page_limit(request.limit, pipeline.coverage.limits)
+    limit = page_limit(request.limit, pipeline.scatter_gather.limits)
     spec = page_spec(
         plan, limit, request.page_token, checksum, descending=request.descending, with_records=request.with_records
     )
     if request.start_at:
         spec = spec.with_source(bounds=bounds_from(spec.source.bounds, request.start_at, descending=request.descending))
-    found = await pipeline.page(selection, spec, asking)
+    found = await pipeline.page(selection, spec, context)
     describe(response, found, plan, topology, checksum)
     response.is_compound = fields > 1
-    if may_be_joined(selection, asking):
+    if may_be_coalesced(selection, context):
         response.join_offer = b"\x01"
     if found.page.more:
         response.next_page_token = page_token.after_page(found.page, checksum)
@@ -141,8 +143,8 @@ def _add_matches(
 async def _count(
     pipeline: Pipeline,
     request: kv_pb2.GetByIndexRequest,
-    selection: Selection,
-    asking: Asking,
+    selection: QuerySelection,
+    context: QueryContext,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
     plan = selection.plan
@@ -153,8 +155,8 @@ async def _count(
         fields = len(plan.definition.fields) if plan.definition else 1
         counted = min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE
     checksum = plan_checksum(plan, "values" if counted else "count", *plan.spec.test.key_prefixes)
-    found = await pipeline.count(selection, asking, request.page_token, checksum, fields=counted)
-    describe(response, found, plan, asking.topology, checksum)
+    found = await pipeline.count(selection, context, request.page_token, checksum, fields=counted)
+    describe(response, found, plan, context.topology, checksum)
     response.next_page_token = found.count_token
     is_one_field = counted > 0 and all(size == 1 for size in leading[: counted - 1])
 
@@ -168,7 +170,9 @@ async def _count(
     await fill_messages(fill, sorted(found.values, key=partial(_shown, plan=plan)), plan)
 
 
-def _within(selection: Selection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits) -> Selection:
+def _within(
+    selection: QuerySelection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits
+) -> QuerySelection:
     """Only the keys with the counted prefix that the user may read.
 
     Raises Unsupported while a node may count others too. A token shows that another gateway knows the level.
@@ -194,13 +198,13 @@ def _within(selection: Selection, request: kv_pb2.GetByIndexRequest, topology: T
 async def _list_entries(
     pipeline: Pipeline,
     request: kv_pb2.GetByIndexRequest,
-    selection: Selection,
-    asking: Asking,
+    selection: QuerySelection,
+    context: QueryContext,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
     checksum = plan_checksum(selection.plan, "entries")
     start = position_in(request.page_token, checksum, WalkPosition) if request.page_token else None
-    pairs, following = await next_entries(pipeline.coverage, selection, asking, start)
+    pairs, following = await next_entries(pipeline.scatter_gather, selection, context, start)
     pipeline.routes.add_read(has_tag=selection.has_tag)
     response.next_page_token = token_of(following, checksum)
     response.walked.SetInParent()
@@ -214,14 +218,14 @@ async def _list_entries(
 
 
 async def index_sizes(
-    coverage: Coverage, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
+    scatter_gather: ScatterGather, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
 ) -> kv_pb2.ListIndexesResponse:
     """One page of the count of all indexes. Raises as `count_page`."""
     source = Source(NO_INDEX, Bounds(b"", b""), all_indexes=True)
-    limits = PageLimits(coverage.limits.page_counted_max, coverage.limits.page_bytes_max)
+    limits = PageLimits(scatter_gather.limits.page_counted_max, scatter_gather.limits.page_bytes_max)
     plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
-    asking, checksum = Asking(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
-    found = await count_page(coverage, Selection(plan), plan.spec, asking, request.page_token, checksum)
+    context, checksum = QueryContext(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
+    found = await count_page(scatter_gather, QuerySelection(plan), plan.spec, context, request.page_token, checksum)
     response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token, inexact=found.is_inexact)
     for name, entries, size in found.indexes:
         response.indexes.add(name=name, entries=entries, bytes=size)

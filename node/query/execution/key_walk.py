@@ -21,8 +21,8 @@ from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, R
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from ..planning.criteria_planning import QueryPlan
 from ..planning.partitions import Reading
-from .pipeline_types import Selection, by_criteria
-from .scatter_gather import Coverage
+from .pipeline_types import QuerySelection, by_criteria
+from .scatter_gather import ScatterGather
 from .visible_matches import skipping_until
 from .walk_positions import WalkPosition
 
@@ -44,18 +44,20 @@ class KeyWalk:
     def __init__(
         self,
         *,
-        coverage: Coverage,
-        selection: Selection,
+        scatter_gather: ScatterGather,
+        selection: QuerySelection,
         deadline: float,
         limits: PageLimits | None = None,
         reading: Reading | None = None,
     ) -> None:
-        examined_max = coverage.limits.page_examined_max
-        self._coverage = coverage
+        examined_max = scatter_gather.limits.page_examined_max
+        self._scatter_gather = scatter_gather
         self._selection = selection
         self._deadline = deadline
         self._reading = reading or Reading()
-        self._sorted = PageLimits(min(SORTED_KEYS_MAX, examined_max), coverage.limits.page_bytes_max, examined_max)
+        self._sorted = PageLimits(
+            min(SORTED_KEYS_MAX, examined_max), scatter_gather.limits.page_bytes_max, examined_max
+        )
         self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
         self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
         """Those of the keys that an index can have for the selection."""
@@ -64,12 +66,12 @@ class KeyWalk:
         """Keys that have matched, and the position after them. None is the beginning, and in the result the end.
 
         It reads on while it finds nothing, so that the number of pages does not show how many entries are hidden.
-        Raises InvalidRequest, and as `Coverage.gather`.
+        Raises InvalidRequest, and as `ScatterGather.gather`.
         """
-        clock, groups = self._coverage.router.clock, self._selection.plan.groups
+        clock, groups = self._scatter_gather.router.clock, self._selection.plan.groups
         stop_at = skipping_until(clock, self._deadline)
         position = start or WalkPosition(0, len(groups))
-        if len(position.last_key) > self._coverage.limits.key_bytes_max:
+        if len(position.last_key) > self._scatter_gather.limits.key_bytes_max:
             raise page_token.damaged_token()
         while some := groups[position.done : position.done + position.span]:
             keys, position = await self._step(some, position)
@@ -140,12 +142,12 @@ class KeyWalk:
         return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
-        gathered = await self._coverage.gather(groups, spec, self._reading, self._deadline)
+        gathered = await self._scatter_gather.gather(groups, spec, self._reading, self._deadline)
         return gathered.merge(spec, groups)
 
 
 async def walk_criteria(
-    coverage: Coverage,
+    scatter_gather: ScatterGather,
     criteria: queries_pb2.Criteria,
     limits: PageLimits | None,
     start: WalkPosition | None,
@@ -153,5 +155,7 @@ async def walk_criteria(
     planned: QueryPlan,
 ) -> tuple[list[bytes], WalkPosition | None]:
     """`KeyWalk.next_keys` as an answer for the planner."""
-    walk = KeyWalk(coverage=coverage, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits)
+    walk = KeyWalk(
+        scatter_gather=scatter_gather, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits
+    )
     return await walk.next_keys(start)

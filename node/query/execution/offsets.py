@@ -15,13 +15,13 @@ from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..planning.selection_ranges import invalid
-from .pipeline_types import Found
+from .pipeline_types import QueryResult
 
 
 class Skipped(NamedTuple):
     """The page after the skipped matches, and the edge between them. It is empty if some are `left` to skip."""
 
-    found: Found
+    found: QueryResult
     edge: bytes
     left: int
 
@@ -37,7 +37,7 @@ def check_offset(offset: int, feature_level: int) -> None:
 async def page_after(
     skip: int,
     spec: QuerySpec,
-    read: Callable[[QuerySpec], Awaitable[Found]],
+    read: Callable[[QuerySpec], Awaitable[QueryResult]],
     is_late: Callable[[], bool],
     limits: Limits,
 ) -> Skipped:
@@ -45,7 +45,7 @@ async def page_after(
     descending = spec.source.descending
     wanted = spec.limits.matches_max
     edge = b""
-    earlier: Found | None = None
+    earlier: QueryResult | None = None
     while True:
         if skip + wanted <= limits.page_items_max:
             found = await read(spec.with_limits(matches_max=skip + wanted))

@@ -27,8 +27,8 @@ from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import without
 from ..planning.partitions import PageRequest
 from .counts import must_be_continued
-from .pipeline_types import Asking, Found
-from .scatter_gather import SHORT_PAGES_MAX, Coverage, node_spec
+from .pipeline_types import QueryContext, QueryResult
+from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec
 
 NO_SHARE = kv_pb2.PageShare()
 """It has no partition, so the client asks a gateway."""
@@ -61,22 +61,22 @@ def offers_shares(
     return is_offered
 
 
-async def read_share(coverage: Coverage, spec: QuerySpec, asking: Asking) -> Found:
+async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
     """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
-    partitions = asking.topology.partitions
-    groups = coverage.local_queries.led(partitions)
+    partitions = context.topology.partitions
+    groups = scatter_gather.local_queries.led(partitions)
     own = spec
     if groups:
         short_max = SHORT_MERGES_MAX if spec.test.filter is None else SHORT_FILTERED_MERGES_MAX
         if spec.result.count_only:
             short_max = SHORT_PAGES_MAX
-        own = node_spec(spec, len(groups), partitions, min(asking.shares, partitions), short_max)
-    timeout_s = asking.deadline - coverage.router.clock.now()
+        own = node_spec(spec, len(groups), partitions, min(context.shares, partitions), short_max)
+    timeout_s = context.deadline - scatter_gather.router.clock.now()
     try:
-        found, refused, _, _, counts = await coverage.local_queries.query(groups, own, timeout_s)
+        found, refused, _, _, counts = await scatter_gather.local_queries.query(groups, own, timeout_s)
     except TimeoutError as error:
         raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
-    if counts and counts[-1].last and must_be_continued(spec, asking.topology):
+    if counts and counts[-1].last and must_be_continued(spec, context.topology):
         counts = counts[:-1]  # the client's token could not say which state of the partition was counted
     if counts or refused:
         # A node counts the groups with a lease before those that it has had to confirm.
@@ -87,7 +87,7 @@ async def read_share(coverage: Coverage, spec: QuerySpec, asking: Asking) -> Fou
         share = kv_pb2.PageShare(has_more=found.has_more, read_until=counts[-1].last if counts else found.read_until)
         share.counts.extend([count.pairs for count in counts])
         share.MergeFrom(common)
-    return Found(Page(list(found.matches), False, None), found.examined, share=share)
+    return QueryResult(Page(list(found.matches), False, None), found.examined, share=share)
 
 
 @lru_cache(maxsize=SHARES_CACHED_MAX)

@@ -1,7 +1,7 @@
 """Reads a page of any selection, by the cheapest of its routes (P19). See docs/internals/query-execution.md.
 
 Scan (scan_pages.py), GetByIndex (index_pages.py) and Query (query_pages.py) are its edges. Each checks a request, makes
-a `Selection` of it, and translates the tokens and the result. Nothing here knows a request.
+a `QuerySelection` of it, and translates the tokens and the result. Nothing here knows a request.
 """
 
 from collections import Counter
@@ -21,9 +21,9 @@ from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .explanations import explain_gathering, explained
 from .key_walk import KeyWalk
 from .partial_results import NO_SHARE, read_share
-from .pipeline_types import NO_PAGE, Asking, Found, Selection
+from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
 from .route_counts import RouteCounts
-from .scatter_gather import Coverage, GatheredPage
+from .scatter_gather import GatheredPage, ScatterGather
 from .sort_warnings import sorted_records
 from .unique_lookup import UniqueLookups
 from .unique_values import Settling, unique_values
@@ -36,104 +36,114 @@ class LeaderNotUpgraded(Exception):
 
 
 class Pipeline:
-    """That of one gateway. Its methods raise CatalogDiffers for the planner, and as `Coverage.gather`."""
+    """That of one gateway. Its methods raise CatalogDiffers for the planner, and as `ScatterGather.gather`."""
 
-    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims) -> None:
-        self.coverage = coverage
+    def __init__(self, *, scatter_gather: ScatterGather, local_claims: LocalClaims) -> None:
+        self.scatter_gather = scatter_gather
         self.routes = RouteCounts()
-        self._lookups = UniqueLookups(coverage=coverage, local_claims=local_claims)
+        self._lookups = UniqueLookups(scatter_gather=scatter_gather, local_claims=local_claims)
 
-    async def page(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+    async def page(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult:
         """The first matches of `spec`, which is that of the selection from a position on."""
         if spec.result.sorting is not None:
-            return await self._sorted(selection, spec, asking, spec.result.sorting)
-        values = unique_values(selection, asking) if selection.claim_names else ()
-        if asking.shares:
+            return await self._sorted(selection, spec, context, spec.result.sorting)
+        values = unique_values(selection, context) if selection.claim_names else ()
+        if context.shares:
             # The partitions answer at different moments, so they could all lack a unique value that moves.
             needs_claims = selection.claimed_by or values
-            found = Found(share=NO_SHARE) if needs_claims else await read_share(self.coverage, spec, asking)
+            found = (
+                QueryResult(share=NO_SHARE) if needs_claims else await read_share(self.scatter_gather, spec, context)
+            )
             self.routes.add_share()
             return found
-        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
+        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, context)) is not None:
             self.routes.add_lookup()
             return held
-        found = await (self._visible if selection.hides_keys else self._merged)(selection, spec, asking)
+        found = await (self._visible if selection.hides_keys else self._merged)(selection, spec, context)
         if values:
-            router = self.coverage.router
-            settling = Settling(lookups=self._lookups, router=router, selection=selection, spec=spec, asking=asking)
+            router = self.scatter_gather.router
+            settling = Settling(lookups=self._lookups, router=router, selection=selection, spec=spec, context=context)
             found.page = await settling.settled(found.page, values)
         self.routes.add_read(has_tag=selection.has_tag)
         return found
 
     async def count(
-        self, selection: Selection, asking: Asking, token: bytes, checksum: bytes, *, fields: int = 0
-    ) -> Found:
+        self, selection: QuerySelection, context: QueryContext, token: bytes, checksum: bytes, *, fields: int = 0
+    ) -> QueryResult:
         """The next page of a count, unless `fields` is 0 by so many fields. The tokens have the `checksum`."""
         spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
         count = visible_count if selection.hides_keys else count_page
-        if is_aggregated(spec, asking.topology, token, checksum):
+        if is_aggregated(spec, context.topology, token, checksum):
             count = aggregated_count
-        if asking.shares:  # a client can't make the token of an aggregated count
-            return Found(share=NO_SHARE) if count is aggregated_count else await self.page(selection, spec, asking)
-        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
+        if context.shares:  # a client can't make the token of an aggregated count
+            return (
+                QueryResult(share=NO_SHARE) if count is aggregated_count else await self.page(selection, spec, context)
+            )
+        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, context)) is not None:
             self.routes.add_lookup()
             held.count, held.page = len(held.page.matches), NO_PAGE
             return held
-        lists_holders = not token and unique_values(selection, asking)
-        found = await self._count_holders(selection, spec, asking) if lists_holders else None
+        lists_holders = not token and unique_values(selection, context)
+        found = await self._count_holders(selection, spec, context) if lists_holders else None
         if found is None:
-            found = await count(self.coverage, selection, spec, asking, token, checksum)
+            found = await count(self.scatter_gather, selection, spec, context, token, checksum)
             self.routes.add_read(has_tag=selection.has_tag)
-        if asking.explains:
+        if context.explains:
             found.explanation = explained(selection)
         return found
 
-    async def _count_holders(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
+    async def _count_holders(
+        self, selection: QuerySelection, spec: QuerySpec, context: QueryContext
+    ) -> QueryResult | None:
         """None unless one page lists all matches: a record could move from one page to another."""
-        limits = self.coverage.limits
+        limits = self.scatter_gather.limits
         listing = spec.with_result(count_only=False, counted_fields=0).with_limits(
             matches_max=limits.page_examined_max, examined_max=limits.page_examined_max
         )
-        found = await self.page(selection, listing, asking)
+        found = await self.page(selection, listing, context)
         if found.page.more:
             return None
         pairs = [pair for pair, _ in found.page.matches]
         keys = [bytes(spec.source.pair_offset()) + pair for pair in pairs] if spec.result.counted_fields else []
-        return Found(examined=found.examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
+        return QueryResult(examined=found.examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
 
     async def walk(
-        self, selection: Selection, asking: Asking, token: bytes, checksum: bytes
+        self, selection: QuerySelection, context: QueryContext, token: bytes, checksum: bytes
     ) -> tuple[list[bytes], bytes]:
         """The next keys of a walk, and its next token. Raises InvalidRequest."""
         start = position_in(token, checksum, WalkPosition) if token else None
-        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=asking.deadline, reading=asking.reading)
+        walk = KeyWalk(
+            scatter_gather=self.scatter_gather, selection=selection, deadline=context.deadline, reading=context.reading
+        )
         keys, following = await walk.next_keys(start)
         self.routes.add_read(has_tag=selection.has_tag)
         return keys, token_of(following, checksum)
 
-    async def _merged(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
-        groups, now = selection.plan.groups, self.coverage.router.clock.now
+    async def _merged(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult:
+        groups, now = selection.plan.groups, self.scatter_gather.router.clock.now
         began_at = now()
-        gathered = await self.coverage.gather(groups, spec, asking.reading, asking.deadline)
+        gathered = await self.scatter_gather.gather(groups, spec, context.reading, context.deadline)
         gathered_at = now()
-        found = Found(gathered.merge(spec, groups), gathered.examined, gathered)
-        if asking.explains:
+        found = QueryResult(gathered.merge(spec, groups), gathered.examined, gathered)
+        if context.explains:
             found.explanation = explained(selection)
-            if asking.sees_all:
-                explain_gathering(found.explanation, gathered, asking.topology, gathered_at - began_at)
+            if context.sees_all:
+                explain_gathering(found.explanation, gathered, context.topology, gathered_at - began_at)
                 found.explanation.merge_ms = 1000 * (now() - gathered_at)
         return found
 
-    async def _sorted(self, selection: Selection, spec: QuerySpec, asking: Asking, sorting: Sorting) -> Found:
+    async def _sorted(
+        self, selection: QuerySelection, spec: QuerySpec, context: QueryContext, sorting: Sorting
+    ) -> QueryResult:
         """The limit is on all nodes together, so that a query that works does not fail when one of them is lost.
 
         Only a gateway has that sum, so there are no shares. Leaders sort only visible keys, which end no page early.
         """
-        if asking.shares:
-            return Found(share=NO_SHARE)
-        if unique_values(selection, asking):
-            return await self._sorted_holders(selection, spec, asking, sorting)
-        found = await self._merged(selection, spec, asking)
+        if context.shares:
+            return QueryResult(share=NO_SHARE)
+        if unique_values(selection, context):
+            return await self._sorted_holders(selection, spec, context, sorting)
+        found = await self._merged(selection, spec, context)
         assert found.gathered is not None, "the partitions were asked"
         found.sorted_parts = found.gathered.answers
         is_ascending_by_index = sorting.index is not None and not sorting.descending
@@ -148,7 +158,9 @@ class Pipeline:
         self.routes.add_read(has_tag=selection.has_tag)
         return found
 
-    async def _sorted_holders(self, selection: Selection, spec: QuerySpec, asking: Asking, sorting: Sorting) -> Found:
+    async def _sorted_holders(
+        self, selection: QuerySelection, spec: QuerySpec, context: QueryContext, sorting: Sorting
+    ) -> QueryResult:
         """Only a page in the order of unique values can be settled by their claims, so the gateway sorts such pages.
 
         A record can move from one of these pages to another. So with several, a walk must find no other one (P4).
@@ -156,27 +168,27 @@ class Pipeline:
         lasting: set[bytes] | None = None
         repeats = 0
         while True:
-            found, pages = await self._sort_pages(selection, SortedPage(spec=spec, sorting=sorting), asking)
+            found, pages = await self._sort_pages(selection, SortedPage(spec=spec, sorting=sorting), context)
             if len(pages) == 1:
                 return found
-            walked = await self._all_keys(selection, asking)
+            walked = await self._all_keys(selection, context)
             lasting = walked if lasting is None else lasting & walked  # so new records can't make it repeat forever
             keys = set(chain.from_iterable(pages))
             if lasting <= keys and len(keys) == sum(map(len, pages)):
                 return found
-            if not await self.coverage.router.retry_policy.pause(repeats, asking.deadline):
+            if not await self.scatter_gather.router.retry_policy.pause(repeats, context.deadline):
                 raise keys_locked()
             repeats += 1
 
     async def _sort_pages(
-        self, selection: Selection, page: SortedPage, asking: Asking
-    ) -> tuple[Found, list[list[bytes]]]:
+        self, selection: QuerySelection, page: SortedPage, context: QueryContext
+    ) -> tuple[QueryResult, list[list[bytes]]]:
         """Also returns the keys in each page of the source."""
         rest, source = page.source, page.source.source
         pages: list[list[bytes]] = []
         earlier = None
         while True:
-            found = await self.page(selection, rest, asking)
+            found = await self.page(selection, rest, context)
             found.add_work(earlier)
             earlier = found
             await with_pauses(page.add(found.page.matches))
@@ -189,26 +201,26 @@ class Pipeline:
         found.sorted_parts = [best]
         return found, pages
 
-    async def _all_keys(self, selection: Selection, asking: Asking) -> set[bytes]:
-        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=asking.deadline)
+    async def _all_keys(self, selection: QuerySelection, context: QueryContext) -> set[bytes]:
+        walk = KeyWalk(scatter_gather=self.scatter_gather, selection=selection, deadline=context.deadline)
         keys, position = await walk.next_keys(None)
         while position is not None:
             more, position = await walk.next_keys(position)
             keys += more
         return set(keys)
 
-    async def _visible(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+    async def _visible(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult:
         """It tells nothing of the work, which would count the entries of hidden keys."""
-        coverage, groups = self.coverage, selection.plan.groups
-        whole = GatheredPage(asking.reading.is_stale)
+        scatter_gather, groups = self.scatter_gather, selection.plan.groups
+        whole = GatheredPage(context.reading.is_stale)
 
         async def read(part: QuerySpec) -> Page:
-            gathered = await coverage.gather(groups, part, asking.reading, asking.deadline)
+            gathered = await scatter_gather.gather(groups, part, context.reading, context.deadline)
             whole.missing = sorted({*whole.missing, *gathered.missing})
             whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
             return gathered.merge(part, groups)
 
-        found = Found(gathered=whole, explanation=explained(selection) if asking.explains else None)
+        found = QueryResult(gathered=whole, explanation=explained(selection) if context.explains else None)
         if spec.test.key_prefixes:  # else the user may read nothing
-            found.page = await visible_page(spec, read, coverage.router.clock, asking.deadline)
+            found.page = await visible_page(spec, read, scatter_gather.router.clock, context.deadline)
         return found

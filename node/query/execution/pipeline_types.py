@@ -23,7 +23,7 @@ PAGE_ITEMS_DEFAULT = 100
 NO_PAGE = Page([], False, None)
 
 
-class Selection(Struct, frozen=True):
+class QuerySelection(Struct, frozen=True):
     """The records that a request means, for all of its pages. `plan.spec` finds them."""
 
     plan: Plan
@@ -44,15 +44,17 @@ class Selection(Struct, frozen=True):
         return self.criteria_prefix or (self.plan.definition.prefix if self.plan.definition else b"")
 
 
-def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan) -> Selection:
-    return Selection(planned.plan, tag_of(criteria) is not None, planned.hides_keys, criteria_prefix=criteria.prefix)
+def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan) -> QuerySelection:
+    return QuerySelection(
+        planned.plan, tag_of(criteria) is not None, planned.hides_keys, criteria_prefix=criteria.prefix
+    )
 
 
 def is_selected_key(criteria: queries_pb2.Criteria, key: bytes) -> bool:
     return key.startswith(criteria.prefix) and (not criteria.hash_tag or has_hash_tag(key, criteria.hash_tag))
 
 
-class Asking(Struct, frozen=True):
+class QueryContext(Struct, frozen=True):
     """Who asks for a page, and how. Unless `shares` is 0, the caller asks so many nodes and merges their answers."""
 
     topology: Topology
@@ -67,7 +69,7 @@ class Asking(Struct, frozen=True):
         return self.user is None or self.user.allows(Right.READ)
 
 
-class Found(Struct):
+class QueryResult(Struct):
     """A page of matches, or of a count. `gathered` is set if partitions were asked through the gateway."""
 
     page: Page = NO_PAGE
@@ -85,7 +87,7 @@ class Found(Struct):
     is_inexact: bool = False
     """A record can move across the position at which this page of a count begins or ends."""
 
-    def add_work(self, earlier: "Found | None") -> None:
+    def add_work(self, earlier: "QueryResult | None") -> None:
         """That of an earlier read for the same page."""
         if earlier is None:
             return

@@ -51,7 +51,7 @@ from ..planning.planner import Planner
 from ..planning.plans import Plan
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort, SortOptions
-from .coalesced_lookups import may_be_joined
+from .coalesced_lookups import may_be_coalesced
 from .counts import can_move, counts_pages
 from .explanations import explain_choice, explain_sort
 from .key_walk import is_walk
@@ -59,7 +59,15 @@ from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edg
 from .offsets import Skipped, check_offset, page_after
 from .partial_results import NO_SHARE
 from .pipeline import LeaderNotUpgraded, Pipeline
-from .pipeline_types import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
+from .pipeline_types import (
+    QueryContext,
+    QueryResult,
+    QuerySelection,
+    by_criteria,
+    has_claims,
+    page_limit,
+    plan_checksum,
+)
 from .responses import describe, fill_messages, fill_stored
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
@@ -127,7 +135,7 @@ class QueryCall(msgspec.Struct, frozen=True):
     """One request, and what follows from it alone."""
 
     request: queries_pb2.QueryRequest
-    asking: Asking
+    context: QueryContext
     cursor: Cursor
     checksum: bytes
 
@@ -150,11 +158,11 @@ class QueryPages:
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
         """Raises as the planner and `Pipeline`."""
-        limits = self._pipeline.coverage.limits
+        limits = self._pipeline.scatter_gather.limits
         reading = Reading(is_stale(request.consistency))
-        asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
+        context = QueryContext(topology, deadline, user, reading, request.shares, request.explain)
         if is_walk(request, topology):
-            walk = partial(self._walk, request, asking)
+            walk = partial(self._walk, request, context)
             preferences = Preferences(reading=reading, accepts_gap_refusal=True)
             return await self._planner.run_criteria(
                 request.criteria, topology, deadline, user, walk, preferences=preferences
@@ -178,7 +186,7 @@ class QueryPages:
             raise not_enabled(SORT_LEVEL, topology.feature_level)
         if request.shares and cursor.is_backward:
             raise invalid("there are no shares of a previous page: ask without `shares`")
-        answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
+        answer = partial(self._answer, QueryCall(request, context, cursor, checksum))
         counted_order = request.counted_order if request.count_only else ""
         sort = sort_options(request, cursor)
         preferences = Preferences(order, cursor.choice, reading, sort, counted_order, accepts_gap_refusal=True)
@@ -190,12 +198,12 @@ class QueryPages:
             return await with_fallback_for_gaps(run, without_index, request)
 
     async def _walk(
-        self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
+        self, request: queries_pb2.QueryRequest, context: QueryContext, planned: QueryPlan
     ) -> queries_pb2.QueryResponse:
         criteria = request.criteria
         identity = [criteria.prefix, criteria.hash_tag, planned.filter.identity.encode()]
         checksum = page_token.query_checksum("", "walk", identity, descending=False)
-        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), asking, request.page_token, checksum)
+        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), context, request.page_token, checksum)
         return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
@@ -206,16 +214,16 @@ class QueryPages:
         first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
         if sort is not None and access is not None and access.definition.unique and access.whole_value is not None:
             sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
-        if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
+        if access is not None and has_claims(plan, call.context.topology) and access.has_whole_values:
             selection = replace(selection, claim_names=[plan.index_name])
             is_first_page = not (call.cursor.edge or request.start_at)
-            if access.whole_value and is_first_page and not (selection.has_tag or call.asking.reading.is_stale):
+            if access.whole_value and is_first_page and not (selection.has_tag or call.context.reading.is_stale):
                 selection = replace(selection, claimed_by=selection.claim_names)
             if request.stored_format:
                 definition = access.definition
                 response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
         if request.count_only:
-            selection = await self._marked_if_covered(selection, planned, call.asking.topology)
+            selection = await self._marked_if_covered(selection, planned, call.context.topology)
             found = await self._count(call, selection, planned.choice, response)
         else:
             found = await self._records(call, selection, first, sort, response)
@@ -223,37 +231,39 @@ class QueryPages:
             set_choice(response.share, planned.choice)
         if request.stored_format:
             response.first_page_token = token_of(first, call.checksum)
-        if planned.choice != SCAN and may_be_joined(selection, call.asking):
+        if planned.choice != SCAN and may_be_coalesced(selection, call.context):
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain:
             await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
             explain_sort(response, sort)
         return response
 
-    async def _marked_if_covered(self, selection: Selection, planned: QueryPlan, topology: Topology) -> Selection:
+    async def _marked_if_covered(
+        self, selection: QuerySelection, planned: QueryPlan, topology: Topology
+    ) -> QuerySelection:
         """Lets the leaders count index entries without reading their records, and therefore in larger pages."""
         if planned.access is None or selection.claim_names or topology.feature_level < COVERED_COUNTS_LEVEL:
             return selection
         if not await with_pauses(is_covered(planned.filter, planned.access)):
             return selection
         spec = selection.plan.spec.with_test(is_covered=True)
-        spec = spec.with_limits(matches_max=self._pipeline.coverage.limits.page_counted_max)
+        spec = spec.with_limits(matches_max=self._pipeline.scatter_gather.limits.page_counted_max)
         return replace(selection, plan=selection.plan._replace(spec=spec))
 
     async def _count(
-        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
-    ) -> Found:
-        edge, asking = call.cursor.edge, call.asking
+        self, call: QueryCall, selection: QuerySelection, choice: Choice, response: queries_pb2.QueryResponse
+    ) -> QueryResult:
+        edge, context = call.cursor.edge, call.context
         checksum = plan_checksum(selection.plan, "count")
-        if selection.hides_keys and counts_pages(selection, asking.topology, edge, checksum):
-            found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), asking)
+        if selection.hides_keys and counts_pages(selection, context.topology, edge, checksum):
+            found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), context)
             found.count, edge = len(found.page.matches), edge_after(found.page, descending=False)
             found.is_inexact = can_move(selection.plan.spec)  # also one page can consist of several reads
         else:
-            found = await self._pipeline.count(selection, asking, edge, checksum)
+            found = await self._pipeline.count(selection, context, edge, checksum)
             edge = found.count_token
-        describe(response, found, selection.plan, asking.topology, call.checksum)
-        if asking.shares:
+        describe(response, found, selection.plan, context.topology, call.checksum)
+        if context.shares:
             response.share.count_checksum = checksum
         if edge:
             response.next_page_token = token_of(Cursor(choice, edge), call.checksum)
@@ -262,11 +272,11 @@ class QueryPages:
     async def _records(
         self,
         call: QueryCall,
-        selection: Selection,
+        selection: QuerySelection,
         first: Cursor,
         sort: PlannedSort | None,
         response: queries_pb2.QueryResponse,
-    ) -> Found:
+    ) -> QueryResult:
         """`first` is the position of the query's first page."""
         cursor, plan = call.cursor, selection.plan
         spec = self._spec_of(call, plan, sort and sort.sorting)
@@ -278,7 +288,7 @@ class QueryPages:
             raise sort.with_remedy(error) from None
         # It does not say whether the page has taken several reads, which would tell of the hidden keys.
         found.is_inexact = selection.hides_keys and can_move(plan.spec)
-        describe(response, found, plan, call.asking.topology, call.checksum)
+        describe(response, found, plan, call.context.topology, call.checksum)
         if sort is not None:
             response.warnings.extend(warnings_of(call.request, sort, found.sorted_parts))
         if cursor.skip:
@@ -308,29 +318,31 @@ class QueryPages:
             await fill_messages(partial(_add_records, response), matches, plan)
         return found
 
-    async def _page(self, call: QueryCall, selection: Selection, spec: QuerySpec) -> Skipped:
-        asking, coverage = call.asking, self._pipeline.coverage
+    async def _page(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> Skipped:
+        context, scatter_gather = call.context, self._pipeline.scatter_gather
         if not call.cursor.skip:
-            return Skipped(await self._pipeline.page(selection, spec, asking), b"", 0)
-        if asking.shares:
-            return Skipped(Found(share=NO_SHARE), b"", call.cursor.skip)
-        clock = coverage.router.clock
-        stop_at = skipping_until(clock, asking.deadline)
-        read = partial(self._pipeline.page, selection, asking=asking)
-        return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, coverage.limits)
+            return Skipped(await self._pipeline.page(selection, spec, context), b"", 0)
+        if context.shares:
+            return Skipped(QueryResult(share=NO_SHARE), b"", call.cursor.skip)
+        clock = scatter_gather.router.clock
+        stop_at = skipping_until(clock, context.deadline)
+        read = partial(self._pipeline.page, selection, context=context)
+        return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, scatter_gather.limits)
 
     def _sort_id(self, call: QueryCall) -> bytes:
         """Without an id from the client, only the attempts of this gateway share their sorts."""
-        request, asking = call.request, call.asking
+        request, context = call.request, call.context
         if not request.sort_id:
-            return f"{self._pipeline.coverage.router.node_id} {asking.deadline} {next(self._sort_numbers)}".encode()
-        user = "" if asking.user is None else asking.user.user
+            return (
+                f"{self._pipeline.scatter_gather.router.node_id} {context.deadline} {next(self._sort_numbers)}".encode()
+            )
+        user = "" if context.user is None else context.user.user
         return sha256(msgspec.msgpack.encode([user, request.SerializeToString(deterministic=True)])).digest()
 
     def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
         """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
         request, source = call.request, plan.spec.source
-        limits = self._pipeline.coverage.limits
+        limits = self._pipeline.scatter_gather.limits
         descending = source.descending ^ request.reversed ^ call.cursor.is_backward
         edge, start_at, bytes_max = call.cursor.edge, request.start_at, plan.spec.limits.bytes_max
         if call.is_mirrored(plan):

@@ -12,14 +12,14 @@ from ...router.records import incomplete_error
 from ...runtime.slices import ITEM_WORK, in_portions
 from ...statemachine.encoding import without_derived
 from ..planning.plans import Plan
-from .pipeline_types import Found
+from .pipeline_types import QueryResult
 
 Item = TypeVar("Item")
 
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse | queries_pb2.QueryResponse
 
 
-def describe(response: PageResponse, found: Found, plan: Plan, topology: Topology, checksum: bytes) -> None:
+def describe(response: PageResponse, found: QueryResult, plan: Plan, topology: Topology, checksum: bytes) -> None:
     """Set all but the matches and the tokens, whose `checksum` a share needs."""
     response.topology_epoch = topology.epoch
     response.examined = found.examined

@@ -26,7 +26,7 @@ from ..planning.plans import Plan
 from ..planning.request_filters import filter_of
 from .counts import is_aggregated
 from .pipeline import Pipeline
-from .pipeline_types import Asking, Selection, page_limit, plan_checksum
+from .pipeline_types import QueryContext, QuerySelection, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
 
 RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
@@ -36,15 +36,15 @@ async def scan_page(
     pipeline: Pipeline, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
 ) -> kv_pb2.ScanResponse:
     """One page of records, or of their count. Raises InvalidRequest, and as `Pipeline`."""
-    selection = scanned(request, topology, pipeline.coverage.limits)
-    asking = Asking(topology, deadline, None, reading_of(request), request.shares)
-    response = await (_count if request.count_only else _records)(pipeline, request, selection, asking)
+    selection = scanned(request, topology, pipeline.scatter_gather.limits)
+    context = QueryContext(topology, deadline, None, reading_of(request), request.shares)
+    response = await (_count if request.count_only else _records)(pipeline, request, selection, context)
     if not request.filter:
         response.examined = 0
     return response
 
 
-def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> Selection:
+def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> QuerySelection:
     """Raises InvalidRequest."""
     check_selection(request, limits)
     spec = QuerySpec(
@@ -52,37 +52,39 @@ def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> 
         limits=PageLimits(limits.page_counted_max, limits.page_bytes_max, limits.page_examined_max),
         test=RecordTest(filter=filter_of(request, topology)),
     )
-    return Selection(Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None)
+    return QuerySelection(
+        Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None
+    )
 
 
 async def _count(
-    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: QuerySelection, context: QueryContext
 ) -> kv_pb2.ScanResponse:
     plan, token = selection.plan, request.page_token
     checksum = plan_checksum(plan, "count" + segment_name(request))
-    if token and selection.has_tag and not is_aggregated(plan.spec, asking.topology, token, checksum):
+    if token and selection.has_tag and not is_aggregated(plan.spec, context.topology, token, checksum):
         group = int.from_bytes(page_token.decode_position(token, checksum)[: page_token.GROUP_BYTES])
         if group not in plan.groups:  # the token is from an earlier release, which counts in all partitions
-            selection = Selection(plan._replace(groups=groups_of(asking.topology)))
-    found = await pipeline.count(selection, asking, token, checksum)
+            selection = QuerySelection(plan._replace(groups=groups_of(context.topology)))
+    found = await pipeline.count(selection, context, token, checksum)
     response = kv_pb2.ScanResponse(next_page_token=found.count_token)
-    describe(response, found, plan, asking.topology, checksum)
+    describe(response, found, plan, context.topology, checksum)
     return response
 
 
 async def _records(
-    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: QuerySelection, context: QueryContext
 ) -> kv_pb2.ScanResponse:
     plan, descending, with_records = selection.plan, request.descending, not request.keys_only
     checksum = plan_checksum(plan, (request.WhichOneof("match") or "") + segment_name(request), descending=descending)
     bounds = bounds_from(plan.spec.source.bounds, request.start_at, descending=descending)
     if request.page_token:
         bounds = bounds_after(bounds, page_token.decode_position(request.page_token, checksum), descending=descending)
-    limits = replace(plan.spec.limits, matches_max=page_limit(request.limit, pipeline.coverage.limits))
+    limits = replace(plan.spec.limits, matches_max=page_limit(request.limit, pipeline.scatter_gather.limits))
     spec = QuerySpec(Source(NO_INDEX, bounds, descending), limits, plan.spec.test, Output(with_records))
-    found = await pipeline.page(selection, spec, asking)
+    found = await pipeline.page(selection, spec, context)
     response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(found.page, checksum))
-    describe(response, found, plan, asking.topology, checksum)
+    describe(response, found, plan, context.topology, checksum)
     if request.stored_format:
         fill_stored(response.stored, found.page.matches, with_records=with_records)
         return response

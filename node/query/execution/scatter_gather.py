@@ -23,7 +23,7 @@ from ...reading.queries import GroupCount, IndexCount
 from ...router.failures import UNANSWERED
 from ...router.lost_groups import LostReplicas, no_healthy_replica
 from ...router.records import incomplete_error
-from ...router.response_memory import Gathering, GatheringRoom
+from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice
@@ -76,21 +76,23 @@ class GatheredPage:
             raise incomplete_error(groups) from error
 
 
-class Coverage:
+class ScatterGather:
     """Runs the queries of one gateway, which share the room for the answers that they have gathered."""
 
     def __init__(self, *, router: Router, local_queries: LocalQueries, limits: Limits) -> None:
         self.router = router
         self.local_queries = local_queries
         self.limits = limits
-        self._room = GatheringRoom(limits.gathered_bytes_max)
+        self._room = ResponseMemory(limits.gathered_bytes_max)
 
     async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
         if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
             return own
         async with self._room.enter() as gathering:
-            question = PageQuestion(coverage=self, spec=spec, reading=reading, groups=len(groups), gathering=gathering)
+            question = PageQuestion(
+                scatter_gather=self, spec=spec, reading=reading, groups=len(groups), gathering=gathering
+            )
             page = question.page
             page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
             if page.missing and not reading.allows_partial:
@@ -122,12 +124,18 @@ class PageQuestion(Question):
     first_backoff = 1
 
     def __init__(
-        self, *, coverage: Coverage, spec: QuerySpec, reading: Reading, groups: int, gathering: Gathering
+        self,
+        *,
+        scatter_gather: ScatterGather,
+        spec: QuerySpec,
+        reading: Reading,
+        groups: int,
+        gathering: ResponseReservation,
     ) -> None:
-        super().__init__(coverage.router)
+        super().__init__(scatter_gather.router)
         self.is_stale = reading.is_stale
         self.page = GatheredPage(self.is_stale)
-        self._local_queries = coverage.local_queries
+        self._local_queries = scatter_gather.local_queries
         self._spec = spec
         self.allows_partial = reading.allows_partial
         self._groups = groups

@@ -20,7 +20,7 @@ from ...router.records import incomplete_error
 from ...statemachine.query_spec import AggregateSpec
 from ..planning.partitions import Reading
 from ..planning.plans import Plan
-from .scatter_gather import PAGES_GATHERED_MAX, Coverage, GatheredPage
+from .scatter_gather import PAGES_GATHERED_MAX, GatheredPage, ScatterGather
 
 
 class Progress(msgspec.Struct, array_like=True):
@@ -67,10 +67,15 @@ class Subtotals(NamedTuple):
 
 
 async def next_subtotals(
-    coverage: Coverage, plan: Plan, aggregate: AggregateSpec, progress: Progress, reading: Reading, deadline: float
+    scatter_gather: ScatterGather,
+    plan: Plan,
+    aggregate: AggregateSpec,
+    progress: Progress,
+    reading: Reading,
+    deadline: float,
 ) -> Subtotals:
-    """Raises InvalidRequest, RECORD_NOT_AGGREGATABLE, and as `Coverage.gather`."""
-    limits = coverage.limits
+    """Raises InvalidRequest, RECORD_NOT_AGGREGATABLE, and as `ScatterGather.gather`."""
+    limits = scatter_gather.limits
     left = progress.left_of(plan.groups)
     if not left:
         raise page_token.damaged_token()
@@ -82,7 +87,7 @@ async def next_subtotals(
         .with_test(where=(), once=False, key_prefixes=(), hash_tag=b"")
         .with_result(with_records=True, count_only=True, aggregate=aggregate)
     )
-    gathered = await coverage.gather(left, spec, reading, deadline)
+    gathered = await scatter_gather.gather(left, spec, reading, deadline)
     parts = []
     try:
         for answer in gathered.answers:

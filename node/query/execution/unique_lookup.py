@@ -34,8 +34,8 @@ from ..planning.partitions import Reading
 from ..planning.plans import Plan, probe_of
 from ..planning.request_filters import filter_in_time
 from .explanations import explain_gathering, explained
-from .pipeline_types import Asking, Found, Selection
-from .scatter_gather import Coverage, GatheredPage
+from .pipeline_types import QueryContext, QueryResult, QuerySelection
+from .scatter_gather import GatheredPage, ScatterGather
 
 COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 """With more, most are those of dropped indexes, and all are forgotten."""
@@ -50,47 +50,47 @@ Told: TypeAlias = Holder | RingholdError | None
 class UniqueLookups:
     """The lookups of one gateway."""
 
-    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims) -> None:
-        self._coverage = coverage
-        self._router = coverage.router
+    def __init__(self, *, scatter_gather: ScatterGather, local_claims: LocalClaims) -> None:
+        self._scatter_gather = scatter_gather
+        self._router = scatter_gather.router
         self._local_claims = local_claims
         self._large_turn = asyncio.Lock()
         self._complete_ids: set[int] = set()
         """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
 
-    async def look_up(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
+    async def look_up(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult | None:
         """None if all partitions must be asked. They also give the error, if there is one."""
-        plan, sees_all = selection.plan, asking.sees_all
+        plan, sees_all = selection.plan, context.sees_all
         assert plan.definition is not None, "only a declared index has claims"
         value = stored_value(plan.spec.source.bounds, len(plan.definition.fields))
         began_at = self._router.clock.now()
-        if (holder := await self.holder_of(value, selection, asking)) is None:
+        if (holder := await self.holder_of(value, selection, context)) is None:
             return None
-        row = await self.as_match(holder.key, holder.row, spec, asking.deadline) if holder.key else None
+        row = await self.as_match(holder.key, holder.row, spec, context.deadline) if holder.key else None
         matches = [] if row is None else [(value + holder.key, row)]
-        found = Found(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
-        if asking.explains:
+        found = QueryResult(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
+        if context.explains:
             found.explanation = explained(selection)
             found.explanation.route = found.explanation.ROUTE_CLAIM
             found.explanation.partitions = holder.partitions
             if sees_all:  # the leader of the claim has done all the work
                 elapsed_s = self._router.clock.now() - began_at
                 work = GatheredPage(is_stale=False, answers=[NodeMatches(matches, False, found.examined)])
-                group = group_of_claim(escape(spec.source.index.encode()) + value, asking.topology.partitions)
+                group = group_of_claim(escape(spec.source.index.encode()) + value, context.topology.partitions)
                 work.sources = [(self._router.pick_target(group), holder.partitions, elapsed_s)]
-                explain_gathering(found.explanation, work, asking.topology, elapsed_s)
+                explain_gathering(found.explanation, work, context.topology, elapsed_s)
         return found
 
-    async def holder_of(self, value: bytes, selection: Selection, asking: Asking) -> Holder | None:
+    async def holder_of(self, value: bytes, selection: QuerySelection, context: QueryContext) -> Holder | None:
         """Among the keys that the user may read. Returns and raises as `_holder`."""
-        plan, user, names = selection.plan, asking.user, selection.claim_names
-        prefixes = () if user is None or asking.sees_all else tuple(user.prefixes[Right.READ])
-        if not asking.sees_all and not prefixes:
+        plan, user, names = selection.plan, context.user, selection.claim_names
+        prefixes = () if user is None or context.sees_all else tuple(user.prefixes[Right.READ])
+        if not context.sees_all and not prefixes:
             return None
         ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in names}
         lookup = Lookup(escape(plan.spec.source.index.encode()) + value, ids, prefixes)
-        group = group_of_claim(lookup.entry, asking.topology.partitions)
-        return await self._holder(group, lookup, names, plan, asking.deadline)
+        group = group_of_claim(lookup.entry, context.topology.partitions)
+        return await self._holder(group, lookup, names, plan, context.deadline)
 
     async def as_match(self, key: bytes, row: bytes, spec: QuerySpec, deadline: float) -> bytes | None:
         """The row cut to the chosen fields. None unless the record passes the test."""
@@ -117,7 +117,7 @@ class UniqueLookups:
     async def _holder(
         self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
     ) -> Holder | None:
-        """None if the claim can't be read. Raises as `Coverage.gather`, and KeysLocked.
+        """None if the claim can't be read. Raises as `ScatterGather.gather`, and KeysLocked.
 
         All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
         """
@@ -125,7 +125,7 @@ class UniqueLookups:
 
         async def confirm() -> None:
             """Raises unless each partition has the indexes of the query ready."""
-            await self._coverage.gather(plan.groups, probe_of(names, plan.declared), Reading(), deadline)
+            await self._scatter_gather.gather(plan.groups, probe_of(names, plan.declared), Reading(), deadline)
 
         failures = unanswered = 0
         while True:

@@ -18,16 +18,16 @@ from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, bounds_from, escape, fixed_fields, leading_fields
 from ...transactions.plans import group_of_key
-from .pipeline_types import Asking, Selection
+from .pipeline_types import QueryContext, QuerySelection
 from .unique_lookup import UniqueLookups, stored_value
 
 DOUBTS_AT_ONCE = 32
 """Each may hold a record in memory (P12). Lower: a query for many values that nobody has takes more rounds."""
 
 
-def unique_values(selection: Selection, asking: Asking) -> Sequence[bytes]:
+def unique_values(selection: QuerySelection, context: QueryContext) -> Sequence[bytes]:
     """The values that are selected, as pairs begin with them. None unless their claims can settle a page."""
-    plan, reading = selection.plan, asking.reading
+    plan, reading = selection.plan, context.reading
     if not selection.claim_names or selection.claimed_by or selection.has_tag:  # one partition is read at one moment
         return ()
     if reading.is_stale or reading.allows_partial:
@@ -124,13 +124,19 @@ class Settling:
     """That of one page. Raises KeysLocked if values keep moving until the deadline, and as `UniqueLookups`."""
 
     def __init__(
-        self, *, lookups: UniqueLookups, router: Router, selection: Selection, spec: QuerySpec, asking: Asking
+        self,
+        *,
+        lookups: UniqueLookups,
+        router: Router,
+        selection: QuerySelection,
+        spec: QuerySpec,
+        context: QueryContext,
     ) -> None:
         self._lookups = lookups
         self._router = router
         self._selection = selection
         self._spec = spec
-        self._asking = asking
+        self._asking = context
 
     async def settled(self, page: Page, values: Sequence[bytes]) -> Page:
         draft = Draft(page=page, spec=self._spec, values=values)

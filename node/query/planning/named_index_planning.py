@@ -22,8 +22,8 @@ from .plans import (
     KnownCatalog,
     KnownIndex,
     Plan,
+    PlanShape,
     Probe,
-    Shape,
     assumed_ids,
     definition_in,
     not_ready,
@@ -48,7 +48,7 @@ class NamedPlanning:
     """How a `Planning` that is given the names of its indexes follows the catalogs of the partitions."""
 
     _user: Permissions | None
-    _shape: Shape | None = None
+    _shape: PlanShape | None = None
     """That of the last plan."""
     _disagreements = 0
     _newest_version = 0
@@ -92,7 +92,7 @@ class DeclarationPlanning(NamedPlanning):
         self._limits.check_index_name(name)
         declared = {name: catalog.by_name[name]} if name in catalog.by_name else {}
         spec = probe_of([name], declared).with_limits(bytes_max=self._limits.page_bytes_max)
-        self._shape = Shape([name], declared, spec)
+        self._shape = PlanShape([name], declared, spec)
         groups = range(group_of_partition(0), group_of_partition(self._topology.partitions))
         return Plan(spec, groups, definition_in(declared, name), declared)
 
@@ -153,7 +153,7 @@ class SelectionPlanning(NamedPlanning):
 
     def _shape_of(
         self, request: kv_pb2.GetByIndexRequest, topology: Topology, known: Mapping[str, KnownIndex]
-    ) -> Shape:
+    ) -> PlanShape:
         limits = self._limits
         names = [request.index, *(each.index for each in request.where)]
         declared = {name: known[name] for name in names if name in known}
@@ -168,9 +168,9 @@ class SelectionPlanning(NamedPlanning):
             test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request, topology)),
             result=Output(fields=tuple(request.fields)),
         )
-        return Shape(names, declared, spec)
+        return PlanShape(names, declared, spec)
 
-    def _with_values(self, request: kv_pb2.GetByIndexRequest, topology: Topology, shape: Shape) -> Plan:
+    def _with_values(self, request: kv_pb2.GetByIndexRequest, topology: Topology, shape: PlanShape) -> Plan:
         limits = self._limits
         names, declared, spec = shape
         definition = definition_in(declared, names[0])

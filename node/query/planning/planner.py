@@ -61,8 +61,8 @@ class Planner:
     if it raises CatalogDiffers. They raise InvalidRequest, Unsupported, INDEX_NOT_READY, and as `answer`.
     """
 
-    def __init__(self, coverage: PartitionReader) -> None:
-        self._coverage = coverage
+    def __init__(self, scatter_gather: PartitionReader) -> None:
+        self._scatter_gather = scatter_gather
         self._catalog = KnownCatalog(GroupCatalog())
 
     def run(
@@ -74,7 +74,7 @@ class Planner:
         user: Permissions | None = None,
     ) -> Awaitable[Answer]:
         """For a page of a query that names its indexes."""
-        planning = PagePlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        planning = PagePlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
         return self._until_agreed(planning, answer, deadline)
 
     def run_selection(
@@ -86,7 +86,7 @@ class Planner:
         user: Permissions | None,
     ) -> Awaitable[Answer]:
         """For what such a query selects, whatever its `page_token`, `explain`, `consistency` and `allow_partial`."""
-        planning = SelectionPlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        planning = SelectionPlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
         return self._until_agreed(planning, answer, deadline)
 
     def run_criteria(
@@ -101,7 +101,7 @@ class Planner:
     ) -> Awaitable[Answer]:
         """For a query that leaves the index to the gateway. The user may read all keys with its prefix."""
         planning = CriteriaPlanning(
-            criteria=criteria, topology=topology, limits=self._coverage.limits, user=user, preferences=preferences
+            criteria=criteria, topology=topology, limits=self._scatter_gather.limits, user=user, preferences=preferences
         )
         return self._until_agreed(planning, answer, deadline)
 
@@ -109,10 +109,10 @@ class Planner:
         """The id and the definition of an index in all partitions; None if it is not declared."""
 
         async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
-            await self._coverage.gather(plan.groups, plan.spec, Reading(), deadline)
+            await self._scatter_gather.gather(plan.groups, plan.spec, Reading(), deadline)
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
-        planning = DeclarationPlanning(name=name, topology=topology, limits=self._coverage.limits, user=NO_RIGHTS)
+        planning = DeclarationPlanning(name=name, topology=topology, limits=self._scatter_gather.limits, user=NO_RIGHTS)
         return await self._until_agreed(planning, confirm, deadline)
 
     async def _until_agreed(
@@ -125,7 +125,7 @@ class Planner:
                     return await answer(await planning.plan(catalog))
                 except RingholdError as error:
                     if (probe := planning.probe_for(error)) is not None:
-                        await self._coverage.gather(probe.groups, probe.spec, probe.reading, deadline)
+                        await self._scatter_gather.gather(probe.groups, probe.spec, probe.reading, deadline)
                     raise
             except CatalogDiffers as differs:
                 sent = KnownCatalog(differs.catalog)

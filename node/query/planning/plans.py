@@ -63,7 +63,7 @@ class Plan(NamedTuple):
         return [spec.source.bounds, *where, *spec.source.ranges, *ids, *tag, *filter_identity(spec.test.filter)]
 
 
-class Shape(NamedTuple):
+class PlanShape(NamedTuple):
     """The part of a plan that depends on no value of the query: its indexes, and a `spec` without bounds."""
 
     names: Sequence[str]
@@ -95,7 +95,7 @@ class KnownCatalog:
         self.by_prefix = PrefixTable((each.definition.prefix, each) for each in self.lasting)
         self.failed = {each.entry.id: each for each in self.local.values() if each.state == FAILED}
         """By id. Only a later version can repair them."""
-        self.request_shapes: dict[tuple[bytes, int], Shape] = {}
+        self.request_shapes: dict[tuple[bytes, int], PlanShape] = {}
         self.filter_shapes = FilterShapes()
         self.lookups: dict[Hashable, LookupPlan] = {}
 

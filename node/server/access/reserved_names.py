@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TypeAlias
 
 from ....api.errors import Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
-from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ....api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ...runtime.clock import Clock
@@ -26,7 +26,7 @@ UNUSED_PER_REQUEST_MAX = 8
 
 def explicit_entries(request: object) -> Iterator[tuple[int, str, bytes]]:
     """(number of the operation, index name, key) for each explicit entry that a request may write."""
-    if isinstance(request, legacy_pb2.SetRequest):
+    if isinstance(request, engine_pb2.SetRequest):
         yield 0, request.index, request.key
     elif isinstance(request, kv_pb2.SetRequest):
         yield from ((0, entry.name, request.key) for entry in request.indexes)

@@ -8,10 +8,10 @@ from ...node import RunningNode
 from ...runtime.descriptors import counted_descriptors, used_descriptors
 from ...runtime.histogram import BOUNDS_S, Histogram
 from ...storage.engine import Engine
-from ..methods import KV, LEGACY, METHODS
+from ..methods import KV, METHODS, SIMPLE
 from .call_counters import CallCounters
 
-FOR_RECORDS = frozenset(name for name, row in METHODS.items() if name.startswith((KV, LEGACY)) and row.kind == "unary")
+FOR_RECORDS = frozenset(name for name, row in METHODS.items() if name.startswith((KV, SIMPLE)) and row.kind == "unary")
 ANSWERS = (Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET, Reason.DUPLICATE_VALUE)
 
 

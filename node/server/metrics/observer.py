@@ -54,7 +54,7 @@ class RequestObserver:
     def __init__(self, node: RunningNode) -> None:
         slow_s = node.settings.slow_request_s
         self._log = node.administration.activity_log
-        self._journeys = node.gateway.router.journeys
+        self._timings = node.gateway.router.timings
         self._clock = node.gateway.router.clock
         self._store = node.topology_store
         self._name_of = node.topology_store.node_name
@@ -67,7 +67,7 @@ class RequestObserver:
         self.peer_server: RequestServer = node.peer_service
         """What must serve the requests of other nodes."""
         if slow_s:
-            self._journeys.start(NOTED_SHARE * slow_s)
+            self._timings.start(NOTED_SHARE * slow_s)
 
     def begin(self, method: Method, message: Any, caller: Caller, _deadline: float, _began_at: float) -> int:
         """Sample a request. Returns which of the following ones is next, counted from 1."""
@@ -104,10 +104,10 @@ class RequestObserver:
         """With the name of the leader, if it is known."""
         stages, leader = RequestStages(queue_s=ended.queue_s), ""
         rest_s = ended.duration_s - ended.queue_s
-        if (journey := self._journeys.take(ended.deadline)) is not None:
-            stages.forward_s, leader = journey.forward_s, self._name_of(journey.leader)
-            stages.append_s, stages.sync_s, stages.apply_s = journey.stages
-            rest_s -= journey.forward_s + sum(journey.stages)
+        if (timing := self._timings.take(ended.deadline)) is not None:
+            stages.forward_s, leader = timing.forward_s, self._name_of(timing.leader)
+            stages.append_s, stages.sync_s, stages.apply_s = timing.stages
+            rest_s -= timing.forward_s + sum(timing.stages)
         stages.other_s = max(0.0, rest_s)
         return stages, leader
 

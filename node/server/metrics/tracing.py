@@ -39,7 +39,7 @@ class TracingObserver(RequestObserver):
         """By the id of the request's message."""
         self.ended_from_s = 0.0
         self.peer_server = TracedPeerService(tracer, node.peer_service)
-        self._journeys.start(0.0)
+        self._timings.start(0.0)
 
     def begin(self, method: Method, message: Any, caller: Caller, deadline: float, began_at: float) -> int:
         self._until_sample -= 1
@@ -47,13 +47,13 @@ class TracingObserver(RequestObserver):
             self._until_sample = super().begin(method, message, caller, deadline, began_at)
         if (span := self._start_span(method, caller, began_at)) is not None:
             self._spans[id(message)] = span
-            self._journeys.traceparents[deadline] = headers_of(span)["traceparent"]
+            self._timings.traceparents[deadline] = headers_of(span)["traceparent"]
         return 1
 
     def end(self, ended: EndedRequest) -> None:
         stages, leader = self._stages_of(ended)
         self._record_if_slow(ended, stages, leader)
-        self._journeys.traceparents.pop(ended.deadline, None)
+        self._timings.traceparents.pop(ended.deadline, None)
         if ended.message is None:  # it was refused before `begin`
             span = self._start_span(ended.method, ended.caller, ended.began_at)
         else:

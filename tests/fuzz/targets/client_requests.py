@@ -7,7 +7,7 @@ from fuzz.served_node import NO_USERS, USERS, served_node
 from google.protobuf.message import Message
 from support.virtual_time import virtual_time
 
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 
 REQUESTS: Mapping[str, type[Message]] = {
@@ -24,10 +24,10 @@ REQUESTS: Mapping[str, type[Message]] = {
     "ringhold.v1.Auth/WhoAmI": auth_pb2.WhoAmIRequest,
     "ringhold.v1.Auth/ListAccess": auth_pb2.ListAccessRequest,
     "ringhold.v1.Auth/ChangeAccess": auth_pb2.ChangeAccessRequest,
-    "api.DistributedStorageEngine/Get": legacy_pb2.GetRequest,
-    "api.DistributedStorageEngine/Set": legacy_pb2.SetRequest,
-    "api.DistributedStorageEngine/Delete": legacy_pb2.DeleteRequest,
-    "api.DistributedStorageEngine/GetByIndex": legacy_pb2.GetByIndexRequest,
+    "api.DistributedStorageEngine/Get": engine_pb2.GetRequest,
+    "api.DistributedStorageEngine/Set": engine_pb2.SetRequest,
+    "api.DistributedStorageEngine/Delete": engine_pb2.DeleteRequest,
+    "api.DistributedStorageEngine/GetByIndex": engine_pb2.GetByIndexRequest,
     "ringhold.v1.KV/Touch": kv_pb2.TouchRequest,
     "ringhold.v1.KV/Transact": kv_pb2.TransactRequest,
     "ringhold.v1.KV/DeleteRange": kv_pb2.DeleteRangeRequest,

@@ -11,7 +11,7 @@ from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.indexes.sort_values import sort_values
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.joined_pages import joined_request, member_of
+from ringhold.api._internal.wire.coalesced_pages import coalesced_request, member_of
 from ringhold.api._internal.wire.positions import Cursor, position_in
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
@@ -33,7 +33,7 @@ def check_joined(text: str) -> None:
         with suppress(InvalidRequest):
             general = parse_filter(" " + text)
             assert (general.text, general.root) == (parse_filter(text).text, parse_filter(text).root)
-            assert parse_filter(joined_request([member], 100).criteria.filter).matches(record.encode())
+            assert parse_filter(coalesced_request([member], 100).criteria.filter).matches(record.encode())
 
 
 def check_position(position: bytes) -> None:

@@ -10,13 +10,13 @@ from fuzz.targets.point_files import FIRST
 from ringhold.api.backup import InvalidBackupOptions, RestoreRefused
 from ringhold.api.backup.continuous.modes import CopiedAccess, StandbyPosition, WholePoint, next_mode, position_of
 from ringhold.api.backup.continuous.moments import time_text
-from ringhold.api.backup.continuous.tickets import Ticket
+from ringhold.api.backup.continuous.tickets import FreezeTicket
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 
 WHOLE = WholePoint(
     name=FIRST, journal=b"j", marker=2, created_ms=10, lasting=1, frozen_step=1, indexes_digest=b"d", unready=("n",)
 )
-TICKET = Ticket("0" * 16, 1, 2, 10, 9, 0, 5)
+TICKET = FreezeTicket("0" * 16, 1, 2, 10, 9, 0, 5)
 VALID = msgspec.msgpack.encode(
     StandbyPosition(source_id="s", cluster_id="c", whole=WHOLE, access=CopiedAccess(frozenset("a")), problems=("p",))
 )
@@ -32,8 +32,8 @@ def encoded_position(choices: Choices) -> bytes:
 def check(data: bytes) -> None:
     """It is refused, or it can be saved with the next step, and its time can be shown."""
     with suppress(InvalidBackupOptions):
-        ticket = Ticket.parse(spliced(str(TICKET).encode(), Choices(data)).decode(errors="replace"))
-        assert Ticket.parse(str(ticket)) == ticket
+        ticket = FreezeTicket.parse(spliced(str(TICKET).encode(), Choices(data)).decode(errors="replace"))
+        assert FreezeTicket.parse(str(ticket)) == ticket
     mode = ClusterMode(position=encoded_position(Choices(data)))
     try:
         position = position_of(mode)

@@ -688,7 +688,7 @@ class DocumentClient(WorkloadClient):
             await asyncio.gather(*map(query, rng.sample(TEXTS, 2) * 2))
         else:
             await asyncio.gather(*map(find, rng.choices(TEXTS, k=8)))
-        self._trace.count("joined equalities", any(each.was_joined for each in self._traffic.shapes.values()))
+        self._trace.count("joined equalities", any(each.was_coalesced for each in self._traffic.shapes.values()))
 
     async def _query(self) -> None:
         await self._read_explained(PlannedQuery.draw(self._rng, TEXTS, self._address()))

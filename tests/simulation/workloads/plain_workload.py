@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any
 
 from ringhold.api.errors import Incomplete, InDoubt, KeyNotFound, RingholdError
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 
 from ..checkers.checker import RunChecker
 from ..checkers.history import History, Mutation, Page, PageMatch, Query, Read
@@ -77,7 +77,7 @@ class PlainClient(WorkloadClient):
     async def _set(self, gateway: str, delay_s: float, key: bytes, index_value: bytes) -> None:
         value = self._history.new_value(0)
         mutation = self._history.invoke(key, value, frozenset([(INDEX, index_value)]), self._now)
-        request = legacy_pb2.SetRequest(key=key, value=value, index=INDEX, index_value=index_value)
+        request = engine_pb2.SetRequest(key=key, value=value, index=INDEX, index_value=index_value)
         await self._change(gateway, delay_s, mutation, request)
         if mutation.version:  # a query that is in flight may lack this write, so the lookup must not join it
             await self._get_keys(gateway, 0.0, index_value)
@@ -85,7 +85,7 @@ class PlainClient(WorkloadClient):
     async def _delete(self, gateway: str, delay_s: float, key: bytes) -> None:
         self._deletable.remove(key)
         mutation = self._history.invoke(key, None, frozenset(), self._now)
-        await self._change(gateway, delay_s, mutation, legacy_pb2.DeleteRequest(key=key))
+        await self._change(gateway, delay_s, mutation, engine_pb2.DeleteRequest(key=key))
         if mutation.returned <= self._now:
             self._deletable.append(key)
 
@@ -101,7 +101,7 @@ class PlainClient(WorkloadClient):
 
     async def _get_value(self, gateway: str, delay_s: float, key: bytes) -> None:
         invoked = self._now
-        outcome = await self._call(gateway, delay_s, legacy_pb2.GetRequest(key=key))
+        outcome = await self._call(gateway, delay_s, engine_pb2.GetRequest(key=key))
         if isinstance(outcome, KeyNotFound):
             self._history.reads.append(Read(key, None, 0, frozenset(), invoked, self._now))
         elif isinstance(outcome, RingholdError):
@@ -114,7 +114,7 @@ class PlainClient(WorkloadClient):
 
     async def _get_keys(self, gateway: str, delay_s: float, value: bytes) -> None:
         invoked = self._now
-        outcome = await self._call(gateway, delay_s, legacy_pb2.GetByIndexRequest(index=INDEX, value=value))
+        outcome = await self._call(gateway, delay_s, engine_pb2.GetByIndexRequest(index=INDEX, value=value))
         if isinstance(outcome, RingholdError):
             self._check_failure(outcome, Incomplete, InDoubt)
             return

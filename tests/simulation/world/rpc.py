@@ -25,7 +25,7 @@ from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS, PING_METHOD
 from ringhold.api.client._transport.direct_socket import no_answer
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
     backups_pb2,
     cluster_pb2,
@@ -40,7 +40,7 @@ from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
 from ringhold.node.node import RunningNode
 from ringhold.node.server import methods
-from ringhold.node.server.distributed_storage_engine import LegacyService
+from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.node.watch.streams import WatchStream
 
 from .loop import Process
@@ -217,16 +217,16 @@ class ClientService:
         self._loop = asyncio.get_running_loop()
         self._streams: dict[int, tuple[WatchStream, asyncio.TimerHandle]] = {}
         gateway, overview = node.gateway, node.administration.status
-        plain = LegacyService(gateway)
+        plain = SimpleService(gateway)
         self._methods: dict[str, tuple[type[Message], Callable[[Any, float], Awaitable[Message]]]] = {
             "Get": (kv_pb2.GetRequest, gateway.get),
             "Set": (kv_pb2.SetRequest, gateway.mutate),
             "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
             "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
-            "PlainGet": (legacy_pb2.GetRequest, plain.get),
-            "PlainSet": (legacy_pb2.SetRequest, plain.set),
-            "PlainDelete": (legacy_pb2.DeleteRequest, plain.delete),
-            "PlainGetByIndex": (legacy_pb2.GetByIndexRequest, plain.get_by_index),
+            "PlainGet": (engine_pb2.GetRequest, plain.get),
+            "PlainSet": (engine_pb2.SetRequest, plain.set),
+            "PlainDelete": (engine_pb2.DeleteRequest, plain.delete),
+            "PlainGetByIndex": (engine_pb2.GetByIndexRequest, plain.get_by_index),
             "Increment": (kv_pb2.IncrementRequest, gateway.mutate),
             "Patch": (kv_pb2.PatchRequest, gateway.mutate),
             "Touch": (kv_pb2.TouchRequest, gateway.mutate),
@@ -337,7 +337,7 @@ class ClientNetwork:
         """As `call`, for api.DistributedStorageEngine. The request arrives after `delay_s`."""
         name = type(request).__name__.removesuffix("Request")
         response = await self._exchange(address, f"Plain{name}", request.SerializeToString(), timeout_s, delay_s)
-        return getattr(legacy_pb2, f"{name}Response").FromString(response)
+        return getattr(engine_pb2, f"{name}Response").FromString(response)
 
     async def send(self, send: SendRequest, watchdog: AsyncWatchdog) -> ResponseReceived | AttemptFailed:
         """Makes an attempt under the client's real watchdog, whose host is this network."""

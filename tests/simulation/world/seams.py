@@ -101,7 +101,7 @@ from ringhold.node.transactions.shared_claims import SharedClaims
 from ringhold.node.transactions.validation import Validation
 from ringhold.node.watch import positions
 from ringhold.node.watch.positions import Positions
-from ringhold.node.watch.watcher_turns import Turns
+from ringhold.node.watch.watcher_turns import WatcherTurns
 from ringhold.ring.changes import complete_moves
 
 
@@ -341,7 +341,7 @@ TRANSACTIONS_COMMIT = method(Transactions._commit)
 TRANSACTIONS_COMMIT = method(Transactions._commit)
 TRANSACTIONS_FINISH_COMMITTED = method(Transactions.finish_committed)
 TRANSACTIONS_INQUIRE = method(Transactions._inquire)
-TURNS_PROGRESS = method(Turns.progress)
+TURNS_PROGRESS = method(WatcherTurns.progress)
 VALIDATION_CONFIRM = method(Validation.confirm)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
 WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")

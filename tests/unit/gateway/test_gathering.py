@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.router.response_memory import OVERDRAFT, GatheringRoom
+from ringhold.node.router.response_memory import OVERDRAFT, ResponseMemory
 
 
 async def gather(room, size, peaks, takes_s=0.01):
@@ -28,7 +28,7 @@ async def gather(room, size, peaks, takes_s=0.01):
 @virtual_time
 async def test_a_burst_of_large_answers_is_refused_in_part_and_later_ones_wait():
     """The first requests show how large the answers are. The next ones wait instead of being refused."""
-    room, peaks = GatheringRoom(4 * MIB), []
+    room, peaks = ResponseMemory(4 * MIB), []
     assert 0 < sum(await asyncio.gather(*(gather(room, MIB, peaks) for _ in range(60)))) < 60
     assert all(await asyncio.gather(*(gather(room, MIB, peaks) for _ in range(60))))
     assert max(peaks) <= (OVERDRAFT * 4 + 1) * MIB
@@ -38,13 +38,13 @@ async def test_a_burst_of_large_answers_is_refused_in_part_and_later_ones_wait()
 @virtual_time
 async def test_one_answer_may_exceed_the_room():
     """The oldest request always goes on."""
-    assert await gather(GatheringRoom(KIB), MIB, [])
+    assert await gather(ResponseMemory(KIB), MIB, [])
 
 
 @virtual_time
 async def test_waiting_ends_and_leaves_nothing_behind():
     """A request that is refused or cancelled while it waits keeps no room."""
-    room = GatheringRoom(KIB)
+    room = ResponseMemory(KIB)
     first, late, gone = (asyncio.ensure_future(gather(room, 1, [], takes_s=5)) for _ in range(3))
     await pass_time(0.1)
     gone.cancel()

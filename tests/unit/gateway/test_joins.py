@@ -10,9 +10,9 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.server.distributed_storage_engine import LegacyService
+from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"",)})
@@ -37,7 +37,7 @@ async def test_plain_callers_get_the_same_responses(level, joined):
     """The first is not delayed. Leaders of level 1 can't read several values."""
     async with small_cluster() as cluster:
         gateway, ask, alone = await asker(cluster, level)
-        assert (await asyncio.gather(*map(ask, VALUES)), gateway.joins.joined) == (alone, joined)
+        assert (await asyncio.gather(*map(ask, VALUES)), gateway.coalescer.joined) == (alone, joined)
 
 
 @virtual_time
@@ -47,12 +47,12 @@ async def test_the_original_service_is_coalesced():
         gateway, _, alone = await asker(cluster)
 
         async def keys_of(value):
-            request = legacy_pb2.GetByIndexRequest(index="n", value=value)
-            return (await LegacyService(gateway).get_by_index(request, cluster.deadline)).keys
+            request = engine_pb2.GetByIndexRequest(index="n", value=value)
+            return (await SimpleService(gateway).get_by_index(request, cluster.deadline)).keys
 
         await keys_of(b"0")
         assert await asyncio.gather(*map(keys_of, VALUES)) == [[it.key for it in each.matches] for each in alone]
-        assert gateway.joins.joined == 7
+        assert gateway.coalescer.joined == 7
 
 
 @virtual_time
@@ -65,7 +65,7 @@ async def test_users_who_may_read_some_keys_are_coalesced_with_their_own_permiss
         alone = [await ask(*each) for each in calls]
         assert [[it.key for it in each.matches] for each in alone[:2]] == [[b"k14"], [b"k7"]]
         assert await asyncio.gather(*(ask(*each) for each in calls)) == alone
-        assert gateway.joins.joined == 14
+        assert gateway.coalescer.joined == 14
 
 
 @pytest.mark.parametrize("key", [b"k", b"k\x00"])

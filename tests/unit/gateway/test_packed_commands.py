@@ -10,9 +10,9 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
 from ringhold.node.gateway.leader_service import PACKED_OUTCOME_BYTES_MAX
-from ringhold.node.gateway.routing.timings import stages_in
 from ringhold.node.peers.exchange import RequestLost
 from ringhold.node.replication.pending import KeysLocked, NotLeader
+from ringhold.node.router.request_timing import stages_in
 from ringhold.node.router.router import applied_in
 from ringhold.node.statemachine.encoding import Verdict, decode_row
 from ringhold.node.statemachine.operations import READ, Command, encode_operation, encode_set, encode_transaction

@@ -21,7 +21,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.key_pages import PendingKeys
-from ringhold.node.query.execution.scatter_gather import Coverage
+from ringhold.node.query.execution.scatter_gather import ScatterGather
 from ringhold.node.reading.queries import FILTERS_MAX
 from ringhold.node.router.failures import to_failure
 from ringhold.ring.access import Permissions, Right
@@ -156,13 +156,13 @@ async def test_a_record_is_deleted_that_evades_every_read_of_a_part_of_the_index
         await cluster.store(*(set_request(key, "", {"i": "m", "j": "1", "last": "0"}) for key in others))
         entries = {"j": "1", "last": "1"}
         await cluster.store(*(set_request(f"x/{n}", "", {"i": "m", **entries}) for n in [*range(10), "moves"]))
-        gather = Coverage.gather
+        gather = ScatterGather.gather
 
-        async def move_and_gather(coverage, groups, spec, *arguments):
+        async def move_and_gather(scatter_gather, groups, spec, *arguments):
             moved = set_request("x/moves", "", {"i": "a" if spec.source.bounds.start else "z", **entries})
             if await is_stored(b"x/moves"):
                 await cluster.store(moved)
-            return await gather(coverage, groups, spec, *arguments)
+            return await gather(scatter_gather, groups, spec, *arguments)
 
         async def is_stored(key):
             with suppress(KeyNotFound):
@@ -170,7 +170,7 @@ async def test_a_record_is_deleted_that_evades_every_read_of_a_part_of_the_index
 
         where = [{"index": name, "equals": b"1"} for name in ["j"] * (conditions - 1) + ["last"] if conditions]
         with monkeypatch.context() as patch:
-            patch.setattr(Coverage, "gather", move_and_gather)
+            patch.setattr(ScatterGather, "gather", move_and_gather)
             await delete_all(cluster, lambda _: asyncio.sleep(0), where=where, key_prefix=b"x/")
         assert not await is_stored(b"x/moves")
         assert [key for key in map(str.encode, others) if not await is_stored(key)] == []

@@ -11,7 +11,7 @@ from ringhold.api.errors import InvalidRequest, Overloaded
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.transactions.turns import LEASE_S, WAIT_S_MAX, WEIGHT_MAX, Turns
+from ringhold.node.transactions.turns import LEASE_S, WAIT_S_MAX, WEIGHT_MAX, TransactionTurns
 from ringhold.ring.access import Permissions, Right
 
 ANN, BOB = (Permissions(name, {Right.READ: (b"",), Right.WRITE: (b"",)}) for name in ("ann", "bob"))
@@ -22,7 +22,7 @@ class Keeper:
     """Each letter is a key, and the id of a ticket is its number."""
 
     def __init__(self) -> None:
-        self.turns = Turns(limits=Limits(), clock=LoopClock())
+        self.turns = TransactionTurns(limits=Limits(), clock=LoopClock())
 
     async def take(self, number: int, written: str = "", read: str = "", wait_ms: int = 0, user: Any = None) -> bool:
         request = TakeTurnRequest(ticket_id=b"%d" % number, number=number, wait_ms=wait_ms)

@@ -28,7 +28,7 @@ from ringhold.node.watch.watcher_turns import (
     ReportProgress,
     ServeWatcher,
     StartWatchers,
-    Turns,
+    WatcherTurns,
 )
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import group_of_partition
@@ -42,7 +42,7 @@ class Stream:
 
     def __init__(self) -> None:
         self.positions = Positions()
-        self.turns = Turns(self.positions, 0)
+        self.turns = WatcherTurns(self.positions, 0)
         self.logs: dict[int, list[StoredChange]] = {group: [] for group in GROUPS}
 
     def add(self, watch_id: int, **fields: Any) -> Watcher:

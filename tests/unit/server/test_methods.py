@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
     auth_pb2,
     backups_pb2,
@@ -26,7 +26,7 @@ DESCRIBED = {
         turns_pb2,
         usage_pb2,
         queries_pb2,
-        legacy_pb2,
+        engine_pb2,
     )
     for service in module.DESCRIPTOR.services_by_name.values()
     for method in service.methods

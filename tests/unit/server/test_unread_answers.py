@@ -14,7 +14,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.config import GrpcImplementation
 from ringhold.node.server import watch_call
 from ringhold.node.server.methods import KV, METHODS
-from ringhold.node.watch.selections import Selection
+from ringhold.node.watch.selections import WatchSelection
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)
@@ -119,7 +119,7 @@ class EndlessWatch:
     """Replaces `Watches` and its stream. There is always a large response."""
 
     def __init__(self) -> None:
-        self.watchers = {0: SimpleNamespace(selection=Selection("prefix", b""))}
+        self.watchers = {0: SimpleNamespace(selection=WatchSelection("prefix", b""))}
         self.responses = 0
 
     def open(self, _caller: str) -> "EndlessWatch":

@@ -7,10 +7,10 @@ from support.ring_nodes import node_record
 
 from ringhold import Grant, RateLimited, Right, Role, User
 from ringhold.api._internal.wire.access import message_of, operation_of
-from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.rate_limits import RateLimits, cost_of
-from ringhold.node.server.methods import BACKUPS, INDEXES, KV, LEGACY, METHODS, QUERIES, USAGE
+from ringhold.node.server.methods import BACKUPS, INDEXES, KV, METHODS, QUERIES, SIMPLE, USAGE
 from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.access import AccessRules, DeleteUser, InvalidAccessRules
 from ringhold.ring.changes import TopologyChange, change_access
@@ -95,7 +95,7 @@ def test_watches_and_administration_are_not_limited() -> None:
     node.wait_s(kv_pb2.BatchRequest(operations=[{"get": GET}] * 100))
     assert node.wait_s(GET) == 9.1
     limited = {name for name, method in METHODS.items() if method.is_rate_limited}
-    records = {name for name in METHODS if name.startswith((KV, QUERIES, INDEXES, USAGE, LEGACY))}
+    records = {name for name in METHODS if name.startswith((KV, QUERIES, INDEXES, USAGE, SIMPLE))}
     records |= {f"{BACKUPS}/ReadInstant", f"{BACKUPS}/ReadJournal", f"{BACKUPS}/RestoreRecords"}
     assert limited == {*records, "ringhold.v1.Cluster/Explain"} - {f"{KV}/Watch"}
 
@@ -117,7 +117,7 @@ def test_a_debt_follows_the_rules() -> None:
     [
         (GET, (1, 0)),
         (SET, (1, 3000)),
-        (legacy_pb2.DeleteRequest(key=b"k"), (1, 3)),
+        (engine_pb2.DeleteRequest(key=b"k"), (1, 3)),
         (kv_pb2.BatchRequest(), (1, 0)),
         (kv_pb2.BatchRequest(operations=[{"get": GET}, {"set": SET}]), (2, 3003)),
         (kv_pb2.TransactRequest(then=[{"get": GET}, {"set": SET}], otherwise=[{"set": SET}]), (3, 6006)),

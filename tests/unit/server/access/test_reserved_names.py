@@ -14,8 +14,8 @@ from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overl
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.query.leader.local_query import LocalQueries
 from ringhold.node.server.access import reserved_names
-from ringhold.node.server.distributed_storage_engine import LegacyService
-from ringhold.node.server.methods import KV, LEGACY, METHODS
+from ringhold.node.server.distributed_storage_engine import SimpleService
+from ringhold.node.server.methods import KV, METHODS, SIMPLE
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 
 ROLES = {
@@ -55,7 +55,7 @@ async def calls_to_a_node():
             f"{KV}/Batch": gateway.batch,
             f"{KV}/Transact": gateway.transact,
             f"{KV}/GetByIndex": find,
-            f"{LEGACY}/Set": LegacyService(gateway).set,
+            f"{SIMPLE}/Set": SimpleService(gateway).set,
         }
         by_method = {METHODS[name]: handler for name, handler in handlers.items()}
         dispatcher = dispatcher_of(by_method, rules=lambda: RULES, clock=gateway.router.clock)
@@ -88,7 +88,7 @@ async def test_an_explicit_entry_does_not_take_the_index_name_of_another_user(us
         for method, request in (
             (f"{KV}/Set", written),
             (f"{KV}/Transact", kv_pb2.TransactRequest(otherwise=[{"set": written}])),
-            (f"{LEGACY}/Set", METHODS[f"{LEGACY}/Set"].request_type(key=key, index=name)),
+            (f"{SIMPLE}/Set", METHODS[f"{SIMPLE}/Set"].request_type(key=key, index=name)),
         ):
             with nullcontext() if is_allowed else refused():
                 await call(method, request, user)

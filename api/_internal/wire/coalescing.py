@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from ...errors import Overloaded, RingholdError
-from .joined_pages import Member, divide, is_small
+from .coalesced_pages import CoalescedLookup, divide, is_small
 
 COLLECTING_S_MAX = 0.02
 """While a request of a shape is in flight, the next collects members for at most this long."""
@@ -40,28 +40,28 @@ SHAPES_MAX = 512
 """With more, all are forgotten. That costs each of them one request that is not joined."""
 
 
-class Shape:
+class CoalescingState:
     """What is known about the members with one shape. They are joined unless it `owes` small answers."""
 
     def __init__(self) -> None:
         self.owes = 0
-        self.collecting: Party | None = None
-        self.sent: set[Party] = set()
-        self.was_joined = False
+        self.collecting: LookupGroup | None = None
+        self.sent: set[LookupGroup] = set()
+        self.was_coalesced = False
 
     @property
     def is_busy(self) -> bool:
         """Whether other members are likely to come. If not, a request is sent without any delay."""
-        return self.was_joined or bool(self.sent) or self.collecting is not None
+        return self.was_coalesced or bool(self.sent) or self.collecting is not None
 
     def patience_s(self, timeout_s: float) -> float:
         return min(PATIENCE_S_MAX, PATIENCE_SHARE * timeout_s)
 
-    def new_party(self, first: Member, timeout_s: float) -> "Party":
-        self.collecting = party = Party(shape=self, first=first, timeout_s=timeout_s)
+    def new_party(self, first: CoalescedLookup, timeout_s: float) -> "LookupGroup":
+        self.collecting = party = LookupGroup(shape=self, first=first, timeout_s=timeout_s)
         return party
 
-    def try_join(self, member: Member, timeout_s: float) -> bool:
+    def try_join(self, member: CoalescedLookup, timeout_s: float) -> bool:
         """If this returns True, the member is woken when its party has ended."""
         if (party := self.collecting) is None:
             return False
@@ -73,17 +73,17 @@ class Shape:
         return not party.is_closed
 
 
-class Party:
+class LookupGroup:
     """Members that share a request. The first must `end` it, whatever happens."""
 
     is_closed = False
 
-    def __init__(self, *, shape: Shape, first: Member, timeout_s: float) -> None:
+    def __init__(self, *, shape: CoalescingState, first: CoalescedLookup, timeout_s: float) -> None:
         self.members = [first]
         self.members_max = first.members_max
         self._timeout_s = timeout_s
         self._shape = shape
-        self._asking: Sequence[Member] = ()
+        self._asking: Sequence[CoalescedLookup] = ()
 
     @property
     def should_collect(self) -> bool:
@@ -100,14 +100,14 @@ class Party:
         if (wake := self.members[0].wake) is not None:
             wake()
 
-    def close(self) -> Sequence[Member]:
+    def close(self) -> Sequence[CoalescedLookup]:
         """Returns those for which the request is to be sent."""
         shape = self._shape
         self.is_closed = True
         if shape.collecting is self:
             shape.collecting = None
         self._asking = self.members[: self.members_max]
-        shape.was_joined = len(self._asking) > 1
+        shape.was_coalesced = len(self._asking) > 1
         shape.sent.add(self)
         return self._asking
 
@@ -134,11 +134,13 @@ class Party:
             following.wake_first()
 
 
-def observe(shapes: dict[Hashable, Shape], member: Member, response: Any, items: Sequence[Any]) -> None:
+def observe(
+    shapes: dict[Hashable, CoalescingState], member: CoalescedLookup, response: Any, items: Sequence[Any]
+) -> None:
     """Learns from the answer to a member that has asked alone."""
     if (shape := shapes.get(member.shape)) is not None:
         shape.owes = max(0, shape.owes - 1) if is_small(response, items) else max(shape.owes, ANSWERS_AFTER_LARGE)
-    elif is_small(response, items) and member.has_only_joined_fields():
+    elif is_small(response, items) and member.has_only_coalesced_fields():
         if len(shapes) >= SHAPES_MAX:
             shapes.clear()
-        shapes[member.shape] = Shape()
+        shapes[member.shape] = CoalescingState()

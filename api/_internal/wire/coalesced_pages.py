@@ -28,14 +28,14 @@ FEW_BYTES = 16 * KIB
 REQUEST_BYTES_MAX = 384
 """A larger request is sent alone. All values together stay within the limit of a filter."""
 
-JOINED_FIELDS = frozenset(
+COALESCED_FIELDS = frozenset(
     {"index", "equals", "select", "descending", "with_records", "criteria", "limit", "consistency", "stored_format"}
     | {"infer_types"}
 )
 """A request with any other field is sent alone, so that a new option is never joined by mistake."""
 
 
-class Member:
+class CoalescedLookup:
     """A request for one `value`. Those with the same `shape` can be joined. `equality` is its filter, if any."""
 
     answer: tuple[Any, list[Any]] | None = None
@@ -56,13 +56,13 @@ class Member:
         wants_only_keys = not self.field and not self.request.with_records and self.request.HasField("equals")
         return KEY_MEMBERS_MAX if wants_only_keys else MEMBERS_MAX
 
-    def has_only_joined_fields(self) -> bool:
+    def has_only_coalesced_fields(self) -> bool:
         """The same for all of a shape."""
         is_stale = self.request.consistency == kv_pb2.CONSISTENCY_STALE
-        return not is_stale and all(field.name in JOINED_FIELDS for field, _ in self.request.ListFields())
+        return not is_stale and all(field.name in COALESCED_FIELDS for field, _ in self.request.ListFields())
 
 
-def member_of(request: Any, scope: Hashable) -> Member | None:
+def member_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
     """None unless it is the first page of an equality. Only members with the same `scope` have the same shape."""
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None
@@ -81,16 +81,16 @@ def member_of(request: Any, scope: Hashable) -> Member | None:
         return None
     # A node refuses a type that the field never has, but only if all values of the request are such.
     tag = value[:1] if value >= TYPED_START else b""
-    return Member(request=request, shape=(scope, _without(request, holder, name), tag), value=value)
+    return CoalescedLookup(request=request, shape=(scope, _without(request, holder, name), tag), value=value)
 
 
-def _member_with_filter(request: queries_pb2.QueryRequest, scope: Hashable) -> Member | None:
+def _member_with_filter(request: queries_pb2.QueryRequest, scope: Hashable) -> CoalescedLookup | None:
     if (equality := equality_in(request.criteria.filter)) is None:
         return None
     sort_id, request.sort_id = request.sort_id, b""
     shape = scope, _without(request, request.criteria, "filter"), equality.field, type(equality.value)
     request.sort_id = sort_id
-    return Member(request=request, shape=shape, value=equality.value, equality=equality)
+    return CoalescedLookup(request=request, shape=shape, value=equality.value, equality=equality)
 
 
 def _without(request: Any, holder: Any, name: str) -> Hashable:
@@ -103,7 +103,7 @@ def _without(request: Any, holder: Any, name: str) -> Hashable:
         setattr(holder, name, value)
 
 
-def joined_request(members: Sequence[Member], items_max: int) -> Any:
+def coalesced_request(members: Sequence[CoalescedLookup], items_max: int) -> Any:
     first, values = members[0], {each.value: each.equality for each in members}
     request = type(first.request)()
     request.CopyFrom(first.request)
@@ -135,7 +135,7 @@ def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
     return sum([len(each[1]) if type(each) is tuple else each.ByteSize() for each in items]) <= FEW_BYTES * members
 
 
-def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bool:
+def divide(members: Sequence[CoalescedLookup], response: Any, items: Sequence[Any]) -> bool:
     """Gives each member the `answer` that it would have got alone. Returns False unless all have one."""
     if not is_small(response, items, len(members) + 1):
         return False
@@ -168,7 +168,7 @@ def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bo
     return len(fitting) == len(members)
 
 
-def _by_inferred_value(members: Sequence[Member]) -> dict[object, set[bytes]]:
+def _by_inferred_value(members: Sequence[CoalescedLookup]) -> dict[object, set[bytes]]:
     """The strings of the members that match each number or boolean. "5" and "5.0" both match 5."""
     texts: dict[object, set[bytes]] = {}
     if members[0].field or not members[0].request.infer_types:
@@ -194,7 +194,7 @@ def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
         return [None] * len(values)
 
 
-def _field_values(member: Member, items: Sequence[Any]) -> list[Any]:
+def _field_values(member: CoalescedLookup, items: Sequence[Any]) -> list[Any]:
     """As the nodes have compared them. None for another type, and for a record that can't be read in one step."""
     # A program that only calls `find` starts faster without these.
     from ..filters.conditions import Compare
