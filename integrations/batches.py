@@ -1,4 +1,4 @@
-"""Any number of mutations, in batches that a node accepts."""
+"""Splits any number of mutations into batches that a node accepts."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -11,7 +11,7 @@ TOO_LARGE = (Reason.VALUE_TOO_LARGE, Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_
 
 
 def in_batches(mutations: Iterable[Set | Delete | Touch]) -> Iterator[list[Set | Delete | Touch]]:
-    """Keeps the order. Values must be bytes or ASCII, because their length is taken for their size."""
+    """Yields batches in order. Values must be bytes or ASCII, because their length is taken for their size."""
     batch: list[Set | Delete | Touch] = []
     batch_bytes = 0
     for mutation in mutations:
@@ -26,7 +26,7 @@ def in_batches(mutations: Iterable[Set | Delete | Touch]) -> Iterator[list[Set |
 
 
 def raise_first_error(results: Sequence[object], *, but: tuple[type[RingholdError], ...] = ()) -> None:
-    """A batch returns the errors of its operations, where frameworks expect them to be raised."""
+    """Raises the first error in a batch's results, other than those in `but`. Frameworks expect exceptions."""
     for result in results:
         if isinstance(result, RingholdError) and not isinstance(result, but):
             raise result

@@ -9,7 +9,7 @@ DIGEST_MARK = "#"
 
 
 def key_part(name: str) -> str:
-    """Text without slashes and braces that differs for different names. A long name is replaced by its digest.
+    """Escapes a name so that it has no slash or brace, and stays unique. A long name is replaced by its digest.
 
     >>> key_part("user:ann@example.org"), key_part("a/{b}"), key_part("x" * 1000)[:9]
     ('user:ann@example.org', 'a%2F%7Bb%7D', '#44f83544')
@@ -26,7 +26,7 @@ def name_of_part(part: str) -> str | None:
 
 
 def check_prefix(prefix: str) -> str:
-    """Raises ValueError for a prefix of keys that would cover all records, or take the place of their hash tags."""
+    """Returns a key prefix. Raises ValueError if it would cover all records, or override their hash tags."""
     if not isinstance(prefix, str):
         raise TypeError(f"prefix must be a str, not {type(prefix).__name__}")
     if not prefix.endswith("/") or "{" in prefix or "}" in prefix or len(prefix.encode()) > PART_BYTES_MAX:
@@ -37,5 +37,5 @@ def check_prefix(prefix: str) -> str:
 
 
 def after_all(prefix: bytes) -> bytes:
-    """A bound above all text with this prefix, and below all later text: UTF-8 never has the byte ff."""
+    """The end of the range of UTF-8 strings with this prefix. UTF-8 never has the byte ff."""
     return prefix + b"\xff"

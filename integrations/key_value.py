@@ -117,7 +117,7 @@ class RingholdKeyValueStore(
         return None if record is None else self._serialization_adapter.load_json(json_str=record.value.decode())
 
     async def _name(self, key: bytes, part: str, field: str) -> str | None:
-        """The name behind a part of `key`. A long one is only in the record, so None if that is gone."""
+        """The name behind a part of `key`. A long name is read from the record, and is None if that is gone."""
         if (name := name_of_part(part)) is not None:
             return name
         record = await self._client.get(key, default=None)

@@ -24,7 +24,7 @@ with imports_of_extra("limits"):
 __all__ = ["AsyncRingholdStorage", "RingholdStorage"]
 
 FIXED, MOVING, SLIDING = STRATEGIES = ("fixed", "moving", "sliding")
-"""Each has its own records, so that a program can change its strategy."""
+"""The prefixes of the strategies. Each has its own records, so that an application can change its strategy."""
 
 
 class LimitRecords(ConnectedBackend[AnyClient], TimestampedSlidingWindow):
@@ -203,7 +203,7 @@ def configured(
 
 
 def timing(expiry: float) -> tuple[int, int]:
-    """The time and the length of a window, in milliseconds."""
+    """The current time and the length of a window, in milliseconds."""
     return int(time.time() * 1000), round(expiry * 1000)
 
 

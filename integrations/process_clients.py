@@ -1,6 +1,6 @@
-"""The clients of the backends that are configured with a URL, and the TTLs that they take.
+"""Provides the clients of framework backends, and replaces them when their cluster is recreated.
 
-A client belongs to one cluster for good (P10). A program replaces its own client when the cluster is created again, but
+A client belongs to one cluster for good (P10). An application replaces its own client when the cluster is recreated, but
 it can't replace that of a framework's backend. So a backend has a `Connection`, which does that for it.
 
 The operation then restarts from its beginning, so a value read from the old cluster is never written to the new one.
@@ -24,13 +24,13 @@ logger = logging.getLogger(__name__)
 
 
 class Connection(Generic[AnyClient]):
-    """Has a client of the cluster that is at `location` now. `connect` makes a client for a URL or for endpoints.
+    """Holds a client of the cluster that is now at `location`. `connect` makes a client for a URL or for endpoints.
 
     A replaced client is not closed, because other threads may be in its calls. It disconnects when it is freed.
     """
 
     test_endpoints: ClassVar[str | None] = None
-    """Set by the plugin for pytest. They take the place of the environment, also for backends that exist already."""
+    """Endpoints that the pytest plugin sets in place of the environment's, also for existing backends."""
 
     def __init__(self, location: str, connect: Callable[[str], AnyClient]) -> None:
         self._location = location or "ringhold://"
@@ -77,7 +77,7 @@ class Connection(Generic[AnyClient]):
 
     @contextmanager
     def _successor(self, mismatch: ClusterMismatch) -> Iterator[AnyClient]:
-        """A new client. Other threads get it after its first operation, unless the endpoints are of two clusters."""
+        """Yields a new client. Other threads get it after its first operation, unless the endpoints mix clusters."""
         target = self._target
         client = self._new_client(target)
         is_one_cluster = True

@@ -19,7 +19,7 @@ EXACT_TIMES_MAX = 64
 
 
 def counts_of(record: Record | int | None) -> Counts:
-    """A count is negative if a hit was subtracted after the record had been cleared."""
+    """Parses the hits by time. A negative count, from a subtraction after the record was cleared, is read as 0."""
     fields = json.loads(record.value) if isinstance(record, Record) else {}
     return {int(at_ms): max(0, count) for at_ms, count in fields.items()}
 
@@ -37,7 +37,7 @@ class MovingWindow:
 
     @property
     def start_ms(self) -> int:
-        """Earlier times no longer count."""
+        """The earliest time that still counts."""
         return self.now_ms - self.length_ms + 1
 
     def time_of_hit(self, counts: Counts) -> int:
@@ -56,7 +56,7 @@ class MovingWindow:
 
 @dataclass(frozen=True, slots=True)
 class SlidingWindow:
-    """Counts the hits of this period of `length_ms`, and a share of those of the one before, which shrinks to none.
+    """Counts the hits of the current period of `length_ms`, plus a shrinking fraction of those of the previous one.
 
     >>> SlidingWindow(now_ms=10_250, length_ms=1_000).used({8_000: 9, 9_000: 4, 10_000: 2})
     5

@@ -1,4 +1,4 @@
-"""Real clusters for the tests of programs that use Ringhold. See docs/guide/testing.md.
+"""Real clusters for the tests of applications that use Ringhold. See docs/guide/testing.md.
 
 pytest imports this package at every start, for its plugin, so the names are loaded on first use.
 """

@@ -231,7 +231,7 @@ class LocalCluster:
             raise NodeNotReady(failure)
 
     def _disown(self) -> None:
-        """In a forked child, which must not delete the data when it ends."""
+        """Lets a forked child forget the nodes, so that it does not delete their data when it ends."""
         self._processes.clear()
         self._folder = None
 

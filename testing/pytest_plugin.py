@@ -38,7 +38,7 @@ class ClientRedirection:
     def __init__(self) -> None:
         self.cluster: LocalCluster | None = None
         self.is_running = False
-        """False while a project's own cluster fixture is still waiting for the fixtures that it depends on."""
+        """Whether the cluster is up. False while a project's own cluster fixture waits for its dependencies."""
         self.is_wanted = False
         self.shared_fixtures: set[str] = set()
         """The fixtures of the tests that use `ringhold_cluster`."""
@@ -57,7 +57,7 @@ class ClientRedirection:
 
     @contextmanager
     def for_fixture(self) -> Iterator[None]:
-        """Also redirects child processes. It leaves `os.environ` alone, so that the fixture's own changes last."""
+        """Redirects clients and child processes during a fixture. `os.environ` is untouched, so its changes last."""
         was_wanted = self.is_wanted
         self.update(is_wanted=True)
         assert self._target is not None, "the cluster has been running"
@@ -84,7 +84,7 @@ class ClientRedirection:
                 return
 
     def warn_of_stray_calls(self, reason: str) -> None:
-        """Reports the first one. It never raises, because pytest would treat that as a failure of the plugin."""
+        """Reports the first call that missed the test cluster. It never raises: pytest would blame the plugin."""
         call, self._first_stray_call = self._first_stray_call, None
         self.expects_stray_calls = True
         if call is None or not self.shared_fixtures:
@@ -122,7 +122,7 @@ def uses_cluster(fixture_names: Sequence[str]) -> bool:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Only now is it known whether any test needs the test cluster."""
+    """Notes the fixtures of the tests that need the test cluster, and reports calls that were made at import."""
     for item in session.items:
         if uses_cluster(names := getattr(item, "fixturenames", [])):
             REDIRECTION.shared_fixtures.update(names)
@@ -155,7 +155,7 @@ def pytest_fixture_setup(
 
 
 def set_up_wider_fixture(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
-    """A fixture that is set up in the test cluster is also torn down there, whichever test happens to run last."""
+    """Sets up a fixture of wider scope. If it uses the test cluster, so does its teardown, whichever test runs last."""
     name = fixturedef.argname
     if REDIRECTION.cluster is not None and (REDIRECTION.is_wanted or SESSION_CLUSTER in fixturedef.argnames):
         teardown = ExitStack()
@@ -231,7 +231,7 @@ def redirect_clients(cluster: LocalCluster, patch: pytest.MonkeyPatch) -> None:
 
 
 def redirect_backends(cluster: LocalCluster) -> None:
-    """This is never undone, so that no later cleanup empties the developer's own cluster."""
+    """Points framework backends at the cluster for good, so that no later cleanup empties the developer's own."""
     from ..integrations.process_clients import Connection
 
     Connection.test_endpoints = ",".join(cluster.endpoints)

@@ -35,7 +35,7 @@ RESULT_BYTES_MAX = 64 * 1024 * 1024
 SHORT_TEXT_MAX = 2_000
 """The characters that remain of an error's message, and of its traceback, if its record is above that limit."""
 SHORT_RECORD_BYTES = 64 * 1024
-"""The lowest limit. It has room for both texts, also if JSON needs 12 bytes for each character."""
+"""The lowest allowed `result_bytes_max`. It fits a shortened message and traceback at 12 bytes per character."""
 
 HOOKS = {
     "_set_with_state": "result_failure_expires has no effect",
@@ -47,7 +47,7 @@ logger = logging.getLogger(__name__)
 
 
 class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no types
-    """Results as records with a TTL. `result_backend_transport_options` may have `timeout` and `result_bytes_max`."""
+    """Stores results as records with a TTL. Its transport options are `timeout` and `result_bytes_max`."""
 
     supports_autoexpire = True
     supports_failure_expires = True
@@ -77,7 +77,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         return str(self.url) if include_password else re.sub(r"//:[^?]*@", "//:**@", self.url)
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
-        """For `result_backend_always_retry`. Reads, writes of whole values and the steps of chords can be repeated."""
+        """Whether `result_backend_always_retry` applies. Reads, whole writes and chord steps can all be repeated."""
         return isinstance(exc, Unavailable | Overloaded | Incomplete | InDoubt)
 
     def wait_for(
@@ -88,9 +88,10 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         no_ack: bool = True,
         on_interval: Callable[[], object] | None = None,
     ) -> Any:
-        """`on_interval` raises the error of a failed parent, which callers expect in place of the body's ChordError.
+        """Waits for a result, and calls `on_interval` once more, which raises the error of a failed parent.
 
-        Celery calls it only between polls, and would miss a header and a body that fail within one interval.
+        Callers expect that error instead of the body's ChordError. Celery calls the hook only between polls, and would
+        miss a header and a body that fail within one interval.
         """
         meta = super().wait_for(task_id, timeout, interval, no_ack, on_interval)
         if on_interval and meta["status"] in states.PROPAGATE_STATES:
@@ -124,7 +125,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
     def _store_result(
         self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None, **options: Any
     ) -> Any:
-        """A success that can't be stored becomes a failure. Other states are shortened, or the task stayed PENDING."""
+        """Stores a state. Too large a success raises, and other states are shortened so that none stays PENDING."""
         try:
             return super()._store_result(task_id, result, state, traceback, request, **options)
         except ChunksMissing as error:  # Celery reads the earlier state first, so the task could never end
@@ -239,7 +240,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
             return self._within_limit(self.encode([task_id, state, self._shortened(encoded, state)]))
 
     def _keep_header(self, group_id: str, chord: ChordRecords) -> None:
-        """The saved group of a nested header lives as long as the parts. Callers read it too, like any result."""
+        """Renews the saved group of a nested header for as long as the parts or a result live: callers read it too."""
         result_ttl = ttl_for(self.expires)
         ttl = None if result_ttl is None or chord.part_ttl is None else max(result_ttl, chord.part_ttl)
         LargeRecord(chord.client, self.get_key_for_group(group_id)).touch(ttl)
@@ -278,7 +279,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         return list(self._nested_result(header, {task_id: result for task_id, _, result in parts}))
 
     def _nested_result(self, member: Any, parts: dict[str, Any]) -> Any:
-        """Prefers the parts of the chord, because the tasks' own results may be ignored, or may have expired."""
+        """The results of a header's member. It prefers the chord's parts: a task's own may be ignored or expired."""
         if isinstance(member, GroupResult):
             return [self._nested_result(each, parts) for each in member.results]
         if member.id in parts:
@@ -288,5 +289,5 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
 
 
 def ttl_for(expires: float | None) -> float | None:
-    """For Celery, a lifetime of 0 or None means that a result never expires. With a negative one it is gone at once."""
+    """Converts Celery's lifetime to a TTL. 0 and None never expire, and a negative lifetime expires at once."""
     return ttl_of(max(expires, 0.001)) if expires else None

@@ -35,7 +35,7 @@ LOCK_WAIT_S = 3 * LOCK_TTL_S
 
 @dataclass(frozen=True, slots=True)
 class ChordState:
-    """`size` is None until the last task of the header is sent. Running tasks may have `added` others."""
+    """The counters of a chord. `size` is None until the whole header is sent. Running tasks may have `added` others."""
 
     size: int | None = None
     added: int = 0
@@ -65,7 +65,7 @@ class ChordRecords:
         self._done = self._base + b"done"
 
     def begin(self, *, is_nested: bool) -> None:
-        """Call it before the header is sent. A frozen chord can run again under the same id."""
+        """Prepares the chord before its header is sent. A frozen chord can run again under the same id."""
         if list(self.client.scan(prefix=self._base, keys_only=True, limit=1)):
             with self.client.lock(self._lock, LOCK_TTL_S):  # the run before may still be removing its records
                 if not self.client.exists(self._state):  # parts that have outlived it would pass for duplicates
@@ -87,7 +87,7 @@ class ChordRecords:
         return self._chunks.store(result, self.part_ttl, lambda value: self._count_once("returned", key, value))
 
     def keep_parts(self, keep_header: Callable[[], None]) -> None:
-        """Call it after each result, so that the earlier ones outlive the state, whose TTL has just started again.
+        """Renews the parts after each result, so that they outlive the state, whose TTL has just started again.
 
         Renewing all parts each time would take n² writes. So they get twice the TTL, and are renewed only if half a TTL
         has passed. The remaining half is the time that a renewal may take.

@@ -18,7 +18,7 @@ from .cache import RingholdCache
 
 
 class SessionRecords(ConnectedBackend[Client]):
-    """Where the sessions of this site are: in the cluster of the cache that SESSION_CACHE_ALIAS names, beside it."""
+    """The keys and the index of this site's sessions. They use the cluster and the prefix of the session cache."""
 
     def __init__(self) -> None:
         cache = caches[settings.SESSION_CACHE_ALIAS]
@@ -33,7 +33,7 @@ class SessionRecords(ConnectedBackend[Client]):
         self._prefix = f"{cache.prefix}session/{self._site}:"
 
     def key_of(self, session_key: str) -> bytes:
-        """A hash, because the session key is a password, and any text that a browser has sent."""
+        """The key of a session's record. It is hashed, because a session key is a secret, and comes from a browser."""
         return f"{self._prefix}{sha256(session_key.encode(errors='surrogatepass')).hexdigest()}".encode()
 
     def index_value_of(self, user_id: object) -> str:

@@ -32,7 +32,7 @@ CHECKPOINTS, CHUNKS, RUNS = "langgraph.checkpoints", "langgraph.chunks", "langgr
 """The indexes. The value in the first two is the `position` of a checkpoint."""
 
 CHUNK_BYTES = 256 * 1024
-"""Larger content is divided. Raising it: fewer records, but each write holds up its partition for longer."""
+"""The size above which content is divided. More means fewer records, but each write delays its partition longer."""
 PAGE_RECORDS = 100
 SORTED_KEYS_MAX = 100_000
 """The keys that a listing of several namespaces holds. Lowering it: a long listing reads the index more often."""
@@ -96,7 +96,7 @@ class CheckpointRecords:
         self._client.set(key, value, indexes, if_absent=if_version == 0, if_version=if_version or None)
 
     def change(self, envelope: Envelope, changed: Callable[[bytes | None], bytes]) -> None:
-        """Replaces the content of a record, None if there is none, without losing a change of others."""
+        """Replaces a record's content by `changed(content)`, retrying after a conflict. A missing record gives None."""
         content, version = None, 0  # most tasks write once
         while True:
             try:
@@ -107,7 +107,7 @@ class CheckpointRecords:
                 version = 0 if record is None else record.version
 
     def content_of(self, envelope: Envelope) -> bytes | None:
-        """None if the record has been deleted since it was read. Raises ValueError if only its chunks are gone."""
+        """Reads a record's content, or None if it was just deleted. Raises ValueError if only its chunks are gone."""
         if not envelope.chunks:
             return envelope.content
         chunks = [chunk.value for chunk in self._client.get_many(self._chunk_keys(envelope)) if chunk is not None]
@@ -173,7 +173,7 @@ class CheckpointRecords:
             self._delete(address.thread, self._position(address), self._position(address) + b"\0")
 
     def _delete(self, thread: str, start: bytes, end: bytes) -> None:
-        """Oldest first, a checkpoint before its tasks, and chunks last: what is left at any moment can be read."""
+        """Deletes a range oldest first, a checkpoint before its tasks, and chunks last, so the rest stays readable."""
         for index in (CHECKPOINTS, CHUNKS) if start < end else ():
             self._client.delete_matches(index, start=start, end=end, hash_tag=tag_of(thread), key_prefix=self._prefix)
 
@@ -226,7 +226,7 @@ class CheckpointRecords:
         return f"{self._prefix}{{{tag_of(thread)}}}/{within}".encode()
 
     def _position(self, address: Address) -> bytes:
-        """The id is not escaped, because LangGraph orders checkpoints by it."""
+        """The index value of a checkpoint. The id is not escaped, because LangGraph orders checkpoints by it."""
         return self._scope(address.thread, address.namespace) + address.id.encode()
 
     def _id_in(self, position: bytes) -> bytes:

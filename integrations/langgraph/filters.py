@@ -32,7 +32,7 @@ def compile_filter(wanted: Any) -> Test:
 
 
 def comparison(name: str, operand: Any) -> Test:
-    """Numbers have an order among each other, and so have texts. Other values match no order."""
+    """Builds the test of one operator. Only numbers are ordered with numbers, and strings with strings."""
     if name in EQUALITIES:
         return lambda value: bool(EQUALITIES[name](value, operand))
     if name not in ORDERS:

@@ -222,7 +222,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
         return self._records.latest(*scope_of(config))
 
     def _tuple_of(self, saved: SavedCheckpoint) -> CheckpointTuple | None:
-        """None if the checkpoint has been deleted since it was found."""
+        """Loads a checkpoint with its writes. Returns None if it has been deleted since it was found."""
         head, writes = saved.head, dict[tuple[str, str, int], PendingWrite]()
         if (content := self._records.content_of(head)) is None:
             return None
@@ -249,7 +249,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
             channels = channels - ancestor.checkpoint["channel_values"].keys()
 
     def _oldest_needed(self, saved: SavedCheckpoint) -> Address:
-        """A DeltaChannel has no value between its snapshots: LangGraph replays the writes of the ancestors."""
+        """The oldest ancestor to keep. LangGraph rebuilds a DeltaChannel by replaying the writes since its snapshot."""
         deltas: set[str] = set()
         if (latest := self._tuple_of(saved)) is not None:
             written = latest.checkpoint["channel_versions"].keys() - latest.checkpoint["channel_values"].keys()
@@ -259,7 +259,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
 
 
 def scope_of(config: RunnableConfig) -> tuple[str, str]:
-    """The thread and the namespace. Programs also name threads by numbers and UUIDs."""
+    """The thread and the namespace. Applications also name threads by numbers and UUIDs."""
     return str(config["configurable"]["thread_id"]), config["configurable"].get("checkpoint_ns") or ""
 
 
@@ -269,7 +269,7 @@ def config_of(address: Address) -> RunnableConfig:
 
 
 def texts(name: str, ids: Sequence[str]) -> list[str]:
-    """A single id is a sequence, too, and would stand for the ids of its letters."""
+    """Converts ids to strings. It refuses a single string, which would be taken for a sequence of letters."""
     if isinstance(ids, str):
         raise TypeError(f"{name} must be a list of ids, not a str")
     return [str(each) for each in ids]

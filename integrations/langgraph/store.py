@@ -165,7 +165,7 @@ class RingholdStore(BaseStore):
         return heapq.nlargest(end, scored, key=lambda each: -math.inf if each[1] is None else each[1])[op.offset :]
 
     def _namespaces(self, op: ListNamespacesOp) -> Iterator[tuple[str, ...]]:
-        """Reads a page of keys, and continues after the namespace of the last, so that a large one costs one page."""
+        """Yields the matching namespaces. After each page it skips the last one, so a large one costs one page."""
         conditions = op.match_conditions or ()
         prefixes = [tuple(takewhile("*".__ne__, each.path)) for each in conditions if each.match_type == "prefix"]
         start = self._folder(max(prefixes, key=len, default=()))
@@ -194,7 +194,7 @@ class RingholdStore(BaseStore):
         return "".join([self._prefix, *(f"{label}." for label in namespace)]).encode()
 
     def _key(self, namespace: Sequence[str], key: str) -> bytes:
-        """LangGraph allows no dots in labels, and no empty ones."""
+        """The key of an item. It is unambiguous, because LangGraph allows no empty labels and no dots in them."""
         return self._folder(namespace) + f".{key}".encode()
 
     def _names_of(self, key: bytes) -> tuple[tuple[str, ...], str]:

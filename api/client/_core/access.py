@@ -60,13 +60,13 @@ class AuthenticatedUser:
 
 def new_token() -> str:
     """A secret with 256 random bits."""
-    import secrets  # few programs create tokens
+    import secrets  # few applications create tokens
 
     return TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_BYTES)
 
 
 def check_token(token: str | None) -> str | None:
-    """Raises TypeError or InvalidRequest if an HTTP header can't carry the token. The message does not contain it."""
+    """Returns the token if an HTTP header can carry it. Raises TypeError or InvalidRequest, without quoting it."""
     if token is None:
         return None
     if not isinstance(token, str):
@@ -104,7 +104,7 @@ def token_operation(token: str, user: str, expires_in_s: float | None, descripti
 
 
 def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.ChangeAccessRequest:
-    """Raises InvalidRequest if an operation is invalid in every cluster, TypeError if it is none."""
+    """Builds the request. Raises InvalidRequest for an operation that no cluster accepts, TypeError for other types."""
     request = auth_pb2.ChangeAccessRequest(operations=map(message_of, operations))
     carried_operations_of(request)
     return request

@@ -17,10 +17,10 @@ from .wire import error_in
 
 
 class BatchCall(Call[list[OperationResult]]):
-    """Returns one result for each operation, in their order. Fails as a whole only if nothing was applied.
+    """A call that sends a batch and returns one result per operation. It fails as a whole only if nothing was applied.
 
-    `partitions` are those of the operations. If None, they are computed when the topology is known.
-    `encoded` are their messages if they have been encoded before, which uses up an iterator of index values.
+    `partitions` has the partition of each operation. If None, they are computed once the topology is known. `encoded`
+    has the operations' messages if they were encoded before, because encoding uses up an iterator of index values.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class BatchCall(Call[list[OperationResult]]):
     # Anchors
 
     def _anchors_request(self) -> kv_pb2.BatchRequest:
-        """Asks for the anchor of a named group. Of another it reads one key, whose response carries the log time."""
+        """Builds a batch that asks for each named group's anchor. For other groups it reads a key, for the log time."""
         request = kv_pb2.BatchRequest(request_id=self._request_id)
         for group in self._sent:
             if not group.is_named:
@@ -179,7 +179,7 @@ class BatchCall(Call[list[OperationResult]]):
     def _results_of(
         self, group: RetryGroup, received: Mapping[int, kv_pb2.OperationResult], now: float
     ) -> dict[int, OperationResult]:
-        """The results of a group. The last header is the newest: they come from one partition."""
+        """Converts the results of a group. They come from one partition, so only the last header is recorded."""
         results: dict[int, OperationResult] = {}
         answer = None
         for position in group.keys:
@@ -227,7 +227,7 @@ class BatchCall(Call[list[OperationResult]]):
 
 
 def list_items_in(request: object) -> int:
-    """The index entries or edits of an operation, each of which counts towards a node's limit of protobuf fields."""
+    """Counts the index entries or edits of an operation, which count towards a node's limit of protobuf fields."""
     if isinstance(request, kv_pb2.SetRequest):
         return len(request.indexes)
     if isinstance(request, kv_pb2.PatchRequest):

@@ -27,7 +27,7 @@ LIMITS_CHANGED = (
 def markers_for(
     operations: Sequence[Operation], chunks: Sequence[slice], routing: Routing
 ) -> Iterator[list[Operation]]:
-    """Batches to send under the caller's id, before the chunks."""
+    """Yields the batches of markers, which are sent under the caller's id before the chunks."""
     firsts: dict[int | None, Operation] = {}
     digest = sha256(b"".join(b"%d," % chunk.stop for chunk in chunks))
     for position, operation in enumerate(operations):
@@ -49,7 +49,7 @@ def marker_for(write: Operation, version: int) -> Operation:
 
 
 def check_markers(results: Sequence[OperationResult]) -> None:
-    """Raises RingholdError unless the operations can be sent safely."""
+    """Checks the results of markers. Raises RingholdError unless the chunks can be sent safely."""
     for result in results:
         if not isinstance(result, RingholdError) or isinstance(result, KeyNotFound):
             continue

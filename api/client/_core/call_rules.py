@@ -62,7 +62,7 @@ def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> 
 
 
 def check_prefix(prefix: Text | None) -> None:
-    """For a prefix that selects no record, or none yet."""
+    """Warns of a prefix that ends in a wildcard or is doubled. Called if it selects no record, or none yet."""
     text = to_bytes("prefix", prefix or b"")
     if _WILDCARD.search(text):
         warn_program(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
@@ -71,20 +71,20 @@ def check_prefix(prefix: Text | None) -> None:
 
 
 def check_watch(key: bytes, prefix: bytes) -> None:
-    """A mistaken watch would just stay silent."""
+    """Warns of a likely mistake in the key or prefix of a watch, which would otherwise just stay silent."""
     check_prefix(key or prefix)
     if key.endswith(b"/"):
         warn_program(f"the watch is for the single key {format_key(key)}: for the keys under it, use prefix=")
 
 
 def warn_of_doubled_view_prefix(doubled: bytes) -> None:
-    """Covers what `check_prefix` must accept because it does not know the view, such as "de/de/"."""
+    """Warns of a doubled prefix such as "de/de/", which `check_prefix` accepts because it doesn't know the view."""
     if doubled.endswith((b"/", b":")) and not _REPEATED_PREFIX.fullmatch(doubled):
         warn_program(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
 
 
 def check_update_operators(merge: Mapping[Any, object]) -> None:
-    """Deeper in a patch such a name may be data, as in a log of MongoDB's commands."""
+    """Warns of MongoDB's update operators in a merge patch. Deeper in the patch, such a name may be data."""
     names = [name for name in _UPDATE_OPERATORS if isinstance(merge.get(name), dict)]
     names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
     if names:
@@ -95,7 +95,7 @@ def check_update_operators(merge: Mapping[Any, object]) -> None:
 
 
 def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
-    """They are not refused, because an application declares its existing indexes again at each start."""
+    """Warns of index fields in a dict or a set. It can't refuse them: applications redeclare indexes at each start."""
     if isinstance(fields, Mapping) and -1 in fields.values():
         warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
     if isinstance(fields, set | frozenset) and len(texts) > 1:

@@ -1,8 +1,9 @@
 """State machines for the calls of a client: events in, effects out, no I/O.
 
-A call sends its request to the best endpoint, and waits while that node works (_async/watchdog.py). After a
-failure its `RetryState` decides whether it tries again. A first attempt at the known leader skips all
-that concerns failures. The clients carry out the effects. See docs/reference/python.md.
+A *call* is one operation of the application, and an *attempt* one request that it sends. A call sends its request to
+the best endpoint, and waits while that node works (_async/watchdog.py). After a failure its `RetryState` decides
+whether it tries again. A first attempt at the known leader skips all failure handling. The clients carry out the
+effects. See docs/reference/python.md.
 """
 
 import random
@@ -63,7 +64,7 @@ ENDPOINT_FAILURES = frozenset(
         Reason.RULES_OUTDATED,
     }
 )
-"""Reasons that another endpoint may not have: the call moves on to the next one."""
+"""The failures that may be specific to one endpoint, so that the call moves on to the next."""
 
 TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE, Reason.LOCKED})
 """Reasons of attempts that were given up because their time had passed, by the client or by the node."""
@@ -78,7 +79,7 @@ STANDSTILLS_MAX = 3
 """How often a call to a local directory gets its timeout again. An event loop that is always late must not stall it."""
 
 QUEUED_KEYS_MAX = 1_024
-"""With more, all are forgotten. That costs a transaction at most one run in vain."""
+"""The size at which a cache of queued keys is cleared. That costs a transaction at most one wasted run."""
 
 ENDPOINT_CHECK_S_MAX = 0.5
 """How long a given endpoint has to name its cluster. Higher: one that hangs delays a new client for longer. Lower: a
@@ -155,11 +156,11 @@ Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded | AllEnded
 
 @dataclass(slots=True)
 class ShareOffer:
-    """Whether the last gateway has offered shares to this client, and the time before which it asks for none."""
+    """Whether the last gateway let this client fetch partial results from the leaders itself. See page_calls.py."""
 
     is_made: bool = False
     is_made_for_criteria: bool = False
-    """`query` has shares only at a later feature level than `find` and `scan`."""
+    """The same offer for `query`, which needs a later feature level than `find` and `scan`."""
     paused_until: float = -inf
 
 
@@ -182,7 +183,7 @@ class QueuedKeys:
         self.last_tickets[key] = last_ticket
 
     def last_ticket(self, key: bytes) -> int:
-        """0 if the key had no queue."""
+        """The last ticket in the key's queue, or 0 if the key had no queue."""
         return self.last_tickets.get(key, 0)
 
 
@@ -199,13 +200,13 @@ class CallContext:
     claimed_indexes: dict[str, IndexClaims] = field(default_factory=dict)
     """The unique indexes that are looked up through claims, by name."""
     claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], IndexClaims]] = field(default_factory=dict)
-    """The same for queries by criteria, by the query's prefix and the index's paths."""
+    """The unique indexes with claims that have served `query`, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
-    """By the address of a node that does not know the service Turns: when to ask it again."""
+    """When to ask a node again that lacks the Turns service, by its address."""
     proximities: dict[type, "Proximity"] = field(default_factory=dict)
     """The latencies of stale reads, by the type of their request: a page takes longer than a Get on any node."""
     job_candidates: dict[bytes, int] = field(default_factory=dict)
-    """By the prefix of a collection: how many matches a worker must read to find one that is not reserved."""
+    """How many matches a worker must read to find a job that is not reserved, by the collection's prefix."""
 
     def record_of(self, key: bytes, response: GetResponse) -> Record:
         """Converts the response to a Get, and notes what transaction functions need to know about it."""
@@ -223,10 +224,10 @@ class Call(ABC, Generic[Result]):
     """
 
     lane = ""
-    """The window in which the call has yet to get a place (window.py). Empty if it needs none."""
+    """The kind of concurrency window (window.py) that must still admit the call. Empty if it needs none."""
 
     may_be_coalesced = False
-    """Only a PageCall may."""
+    """Whether the call may share a request with concurrent lookups. Only a PageCall may."""
 
     _window: Window | None = None
     _deadline = 0.0
@@ -236,24 +237,24 @@ class Call(ABC, Generic[Result]):
     _refusals = 0
     """How many attempts were refused as OVERLOADED."""
     _is_refused = False
-    """Whether the last one was."""
+    """Whether the last attempt was refused as OVERLOADED."""
     _is_held = False
-    """Whether the last one was refused by the client itself."""
+    """Whether the client itself refused the last attempt, without sending it."""
     _has_other_failure = False
     _must_go_on = False
-    """Whether it may have lost a node, or have an unknown outcome. Then it outlasts an exhausted retry budget."""
+    """Whether a node may be lost or the outcome unknown. The call then retries even without a retry budget."""
     _needs_budget = False
     """Whether the last attempt was refused or ran out of time, so that the next may add to an overload."""
     _kind: type = Message
     _on_response: Callable[[Any, float], Effect[Result]] | None = None
     _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
-    """What handles the outcome of the request in flight, if not `_handle_response` and `_handle_error`."""
+    """The handlers for the request in flight, if they are not `_handle_response` and `_handle_error`."""
     _shares_calls = True
     _waits_for_node = True
     _other_keys: Sequence[bytes] = ()
-    """Those of a transaction, besides its first."""
+    """The keys of a transaction other than its first."""
     _proximity: "Proximity | None" = None
-    """Set for a stale read."""
+    """The measured latencies of the replicas. Set only for a stale read."""
     _chosen_at = 0.0
     _standstills = 0
 
@@ -274,16 +275,16 @@ class Call(ABC, Generic[Result]):
 
     @property
     def company(self) -> str:
-        """Calls of a lane share a window if this is the same. So a slow leader holds up no call for another."""
+        """Selects the window within the lane. It is the leader's address, so a slow leader delays only its calls."""
         partition = self._partition()
         return "" if partition is None else self._context.routing.leader_of(partition) or ""
 
     def enter(self, window: Window) -> None:
-        """The call may start. It reports its refusals to the window."""
+        """Records that the window has admitted the call, which from now on reports its refusals there."""
         self.lane, self._window = "", window
 
     def spend(self, seconds: float) -> None:
-        """The call has waited for so long before its start."""
+        """Deducts the time that the call has waited before its start from its timeout."""
         self._timeout_s = max(0.0, self._timeout_s - seconds)
 
     def with_other_keys(self, keys: Sequence[bytes]) -> Self:
@@ -296,7 +297,7 @@ class Call(ABC, Generic[Result]):
         self._waits_for_node = False
         proximities, kind = self._context.proximities, type(self._whole_request())
         if kind not in proximities:
-            from ..._internal.proximity import Proximity  # a program without stale reads starts faster
+            from ..._internal.proximity import Proximity  # an application without stale reads starts faster
 
             proximities[kind] = Proximity()
         self._proximity = proximities[kind]
@@ -368,7 +369,7 @@ class Call(ABC, Generic[Result]):
 
     @abstractmethod
     def _whole_request(self) -> Message:
-        """All that the caller asks for. An attempt may send only a part of it."""
+        """The complete request of the caller. An attempt may send only a part of it."""
 
     @abstractmethod
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
@@ -457,7 +458,7 @@ class Call(ABC, Generic[Result]):
     def _request_to(
         self, address: str, request: Message, timeout_s: float, left_s: float, may_coalesce: bool = False
     ) -> SendRequest:
-        """An attempt that may take `left_s` while its node works, or `timeout_s` if the node is not watched."""
+        """Builds an attempt that may take `left_s` while its node works, or `timeout_s` if the node is unwatched."""
         routing = self._context.routing
         metadata = routing.metadata
         if address not in routing.watched_nodes or not self._waits_for_node:
@@ -585,7 +586,7 @@ class Call(ABC, Generic[Result]):
 
 
 class StartedCall(Generic[Result]):
-    """Stands for a call that has begun, so that what runs a call from its start can continue it with `effect`."""
+    """Wraps a call that has already started, so that a runner which calls `start` continues with `effect`."""
 
     def __init__(self, call: Call[Result], effect: Effect[Result]) -> None:
         self.handle = call.handle
@@ -596,7 +597,7 @@ class StartedCall(Generic[Result]):
 
 
 class OneAttempt:
-    """Stands for a call that sends one request. Its result is the event that follows, also if that is a failure."""
+    """A call that sends one request without retries. Its result is the following event, even if that is a failure."""
 
     def __init__(self, send: SendRequest) -> None:
         self._send = send
@@ -755,7 +756,7 @@ class MutationCall(Call[Result]):
 
     def _attempt(self, now: float) -> Effect[Result]:
         if self._retries.must_ask_for_anchor(self._context.routing.feature_level):
-            question = deepcopy(self._request)  # it needs the same rights, and reaches the same partition
+            question = deepcopy(self._request)  # it needs the same permissions, and reaches the same partition
             question.request_id = self._retries.request_id
             question.anchor = ANCHOR_WANTED
             return self._send(question, now, self._handle_response, self._handle_preparation_error)

@@ -11,10 +11,12 @@ SCOPES_MAX = 4
 
 
 class CheckHistory:
+    """The checks that have run, by their *subject* (such as a field) and *scope* (such as a prefix)."""
+
     def __init__(self) -> None:
         self._scopes: defaultdict[str, dict[Hashable, set[Hashable]]] = defaultdict(dict)
         self.passed: set[Hashable] = set()
-        """The checks before bulk writes that have passed. Such a check is never skipped because of a limit."""
+        """The subjects whose check before a bulk write has passed. Such a check is never skipped for a limit."""
 
     def claim(self, check: str, subject: Hashable, scope: Hashable) -> bool:
         """Returns whether the caller is the first to ask, and is within the limits."""

@@ -76,7 +76,7 @@ CHANGING_REQUESTS = (
 
 
 def find_tracer() -> "CallTracer | None":
-    """None unless the program or its environment uses OpenTelemetry. The variables may be meant for another library."""
+    """Returns a tracer if the application or its environment uses OpenTelemetry. A failure to set it up is logged."""
     if "opentelemetry.trace" not in sys.modules and not asks_for_traces():
         return None
     if "ringhold" in os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").replace(",", " ").split():
@@ -94,7 +94,7 @@ def find_tracer() -> "CallTracer | None":
 
 @cache
 def _page_call_maker() -> Callable[[CallContext, Any, float, Callable[..., Any]], Call[Any]]:
-    """A program that makes no query starts faster without this module, and an import in each query is slow."""
+    """Imports `page_call` at the first query. That keeps the start fast, and avoids a slow import in each query."""
     from .page_calls import page_call
 
     return page_call
@@ -102,7 +102,7 @@ def _page_call_maker() -> Callable[[CallContext, Any, float, Callable[..., Any]]
 
 @cache
 def query_pages_module() -> ModuleType:
-    """It is loaded at the first `query`, and an import in each would be slow."""
+    """Imports query_pages.py at the first `query`. An import statement in each query would be slow."""
     from . import query_pages
 
     return query_pages
@@ -147,7 +147,7 @@ class ClientCore:
         return self.mutation_call(request, mutation.request_id, mutation.anchor, timeout, return_previous)
 
     def patch(self, patch: Patch, timeout: Duration | None, return_record: bool) -> Call[int | Record]:
-        """Its result is a version, or the new `Record`."""
+        """Creates the call of a patch, which returns the version, or the new `Record` with `return_record`."""
         if not check_bool("return_record", return_record):
             return cast("Call[int | Record]", self.mutate(patch, timeout))
         request = kv_pb2.PatchRequest(return_record=True)
@@ -166,7 +166,7 @@ class ClientCore:
         anchor: int | None,
         timeout: Duration | None,
     ) -> Call[tuple[Record | None, list[str]]]:
-        """All calls for the same records go to one gateway, where they wait for each other."""
+        """Creates a PatchFirst call. All calls for the same records go to one gateway, where they queue."""
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
         key = home_key_of(request.criteria)
         return FirstMatchCall(
@@ -176,7 +176,7 @@ class ClientCore:
     def mutation_call(
         self, request: Any, request_id: bytes | None, anchor: int | None, timeout: Duration | None, with_previous: bool
     ) -> Call[int | WithPrevious]:
-        """Its result is a version or a number, or a `WithPrevious`."""
+        """Creates the call of a mutation, which returns a version or a number, or else a `WithPrevious`."""
         kind: type[MutationCall[Any]] = MutationCall
         parse: Callable[[Any], Any] = wire.version_or_number
         if with_previous is not False and check_bool("return_previous", with_previous):
@@ -327,13 +327,13 @@ class ClientCore:
         )
 
     def point(self, request: Message, timeout: Duration | None) -> Call[Any]:
-        """An instant or a point. Its gateway needs time for ever longer holds."""
+        """Requests a consistent snapshot or a restore point. The gateway needs time to retry with ever longer holds."""
         timeout_s = self.call_timeout_s(timeout)
         attempt_s = 2 * self.config.bulk_attempt_timeout_s
         return ReadCall(self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s)
 
     def backup_records(self, request: Message, timeout: Duration | None, *, is_change: bool = False) -> Call[Any]:
-        """A ReadInstantRequest or a ReadJournalRequest, or as a change a RestoreRecordsRequest."""
+        """Creates the call of a ReadInstantRequest or a ReadJournalRequest, or with `is_change` of a restore."""
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         retries = ChangeRetryState() if is_change else None
         return BackupCall(
@@ -352,6 +352,6 @@ class ClientCore:
 
 
 def check_repetition(request_id: object, anchor: int | None) -> None:
-    """Warns if a program gives the id of InDoubt, and has forgotten its anchor."""
+    """Warns if an application passes the request id of an InDoubt without its anchor."""
     if not anchor and isinstance(request_id, bytes) and is_drawn(request_id):
         warn_of_missing_anchor("if the client generated the ID")

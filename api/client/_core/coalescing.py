@@ -83,7 +83,7 @@ class OpenBatch:
     request_ids: set[bytes] = field(default_factory=set)
 
     def claim_ids(self, mutation: Any) -> bool:
-        """Adds its key and its request_id. Returns False and adds nothing if one of them is already there."""
+        """Adds a mutation's key and request_id. Returns False and adds nothing if either is already in the batch."""
         key, request_id = mutation.key, mutation.request_id
         if key in self.keys or request_id in self.request_ids:
             return False
@@ -142,7 +142,7 @@ class CoalescingQueue:
         self._wait_s_max = min(config.coalesced_wait_s_max, config.attempt_timeout_s * WAITING_SHARE_MAX)
         self._batches: deque[OpenBatch] = deque()
         self._newest: dict[float, OpenBatch] = {}
-        """The last of `_batches` with each attempt timeout."""
+        """The last batch in `_batches` for each attempt timeout."""
         self._in_flight = 0
 
     def has_sendable_batch(self) -> bool:
@@ -201,7 +201,7 @@ class CoalescingQueue:
                 operation.future.cancel()
 
     def _attempt_s(self, timeout_s: float) -> float:
-        """The timeout of an attempt, doubled as often as fits. A node lets calls with a longer one wait for longer."""
+        """Rounds a timeout down to `attempt_timeout_s` times a power of two. Nodes let longer attempts queue longer."""
         attempt_s = self._config.attempt_timeout_s
         while attempt_s < 2 * attempt_s <= timeout_s:  # 0 and infinity do not grow
             attempt_s *= 2
@@ -220,7 +220,7 @@ class CoalescingQueue:
         return opened
 
     def _shared_call(self, operations: Sequence[CoalescedOperation], attempt_s: float, now: float) -> SharedCall:
-        """Its timeout is what the queue has left of the attempt, and ends at the latest deadline at most.
+        """Creates the Batch call. Its timeout is the rest of the attempt, but not beyond the latest deadline.
 
         A working node gets half of the time until the earliest deadline, because all operations wait for the slowest.
         """

@@ -1,4 +1,4 @@
-"""The pauses of a program that reads a record, and writes it on condition that nobody else has done so."""
+"""Backoff for an optimistic read-modify-write that has conflicted with another writer."""
 
 import random
 from collections.abc import Iterator
@@ -8,13 +8,13 @@ from ..._internal.backoff import longest_pause_s
 
 PAUSE_S_MIN = 0.005
 PAUSE_S_MAX = 0.25
-"""Raising it: fewer writes are in vain under contention, but an unlucky writer has fewer attempts."""
+"""The longest pause. A higher value wastes fewer writes, but gives an unlucky writer fewer attempts."""
 
 TRANSACTION_PAUSE_S_MAX = 1.0
-"""The same for a transaction, whose runs in vain cost more, and keep keys locked."""
+"""The longest pause of a transaction. Its wasted runs cost more, and keep keys locked."""
 
 PAUSE_SHARE_MAX = 0.25
-"""Of the time that a transaction has left. So the one that has lost most often tries most often in the end."""
+"""The fraction of its remaining time that a transaction may pause, so it retries faster as its deadline nears."""
 
 
 def conflict_pauses() -> Iterator[float]:
@@ -24,6 +24,6 @@ def conflict_pauses() -> Iterator[float]:
 
 
 def transaction_pause_s(conflicts: int, run_s: float, left_s: float) -> float:
-    """The seconds to wait after a conflict. They grow with the time of the run, in which others can disturb it."""
+    """The seconds to wait after a conflict. They grow with `run_s`, because a longer run is more likely to conflict."""
     longest_s = longest_pause_s(conflicts, max(run_s, PAUSE_S_MIN), TRANSACTION_PAUSE_S_MAX)
     return random.SystemRandom().uniform(0, min(longest_s, PAUSE_SHARE_MAX * left_s))

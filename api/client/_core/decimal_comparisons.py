@@ -1,6 +1,6 @@
 """Sends a transaction that compares a field with a Decimal in the form that its cluster understands.
 
-From feature level 3 on, a Decimal is also compared with a text such as "19.90". Below that, programs of earlier
+From feature level 3 on, a Decimal is also compared with a string such as "19.90". Below that, applications of earlier
 releases must keep working, so it is sent as the plain number that it was for them.
 """
 
@@ -23,7 +23,7 @@ def decimal_relations(request: kv_pb2.TransactRequest) -> list[kv_pb2.Relation]:
 
 
 class DecimalTransactionCall(MutationCall[Result]):
-    """It chooses the form before its first attempt, because all attempts must be the same (P3)."""
+    """A transaction that compares Decimals. It chooses their form once, because all attempts must be the same (P3)."""
 
     _sends_plain_numbers: bool | None = None
 

@@ -127,7 +127,7 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
 
 
 class WrittenIndex(Protocol):
-    """A definition in the words of a cluster or a backup, which may be those of a later release."""
+    """An index definition as a cluster or a backup reports it, possibly in the notation of a later release."""
 
     @property
     def name(self) -> str: ...
@@ -144,7 +144,7 @@ class WrittenIndex(Protocol):
 
 
 def definition_of(index: WrittenIndex) -> IndexDefinition:
-    """Raises Unsupported for rules, conversions, options and operators of a later release."""
+    """Parses a definition. Raises Unsupported for rules, conversions, options and operators of a later release."""
     try:
         return IndexDefinition.parse(
             index.name, index.prefix, index.fields, index.unique, index.rules, index.filter or ""
@@ -155,7 +155,7 @@ def definition_of(index: WrittenIndex) -> IndexDefinition:
 
 
 def is_understood(index: DeclaredIndex) -> bool:
-    """Whether `definition_of` succeeds. An index of a later release must not disturb a program that does not use it."""
+    """Whether `definition_of` succeeds. An index of a later release must not disturb applications that ignore it."""
     return _can_parse(index.fields, index.rules, index.filter or "")
 
 
@@ -182,7 +182,7 @@ def create_request(
     rules: int | None = None,
     filter: Filter | None = None,
 ) -> indexes_pb2.CreateIndexRequest:
-    """Raises InvalidRequest and TypeError."""
+    """Builds the request of `create_index`. Raises InvalidRequest and TypeError."""
     unique = check_bool("unique", unique)
     if rules is not None and type(rules) is not int:
         raise wrong_type("rules", "an int", rules)
@@ -203,10 +203,10 @@ def create_request(
 
 
 def canonical_filter(given: Filter | None) -> str | None:
-    """As `DeclaredIndex.filter`. An empty text is refused: it is likely a mistake. Raises InvalidRequest, TypeError."""
+    """The canonical JSON of a filter, or None if it selects all. Raises TypeError and InvalidRequest, also for ""."""
     if given is None:
         return None
-    from ..._internal.filters.parsing import filter_text, parse_filter  # a program without filters starts faster
+    from ..._internal.filters.parsing import filter_text, parse_filter  # an application without filters starts faster
 
     parsed = parse_filter(filter_text(given))
     return None if parsed.is_empty else parsed.text
@@ -226,7 +226,7 @@ def field_texts(fields: Iterable[str]) -> list[str]:
 def rebuild_request(
     name: str, prefix: Text | None, fields: Iterable[str] | None, unique: bool | None, filter: Filter | None = None
 ) -> indexes_pb2.RebuildIndexRequest:
-    """None keeps a part of the definition. Raises InvalidRequest and TypeError."""
+    """Builds the request of a rebuild. None keeps that part of the definition. Raises InvalidRequest and TypeError."""
     request = indexes_pb2.RebuildIndexRequest(name=checked_name(name))
     if prefix is not None:
         request.prefix = to_bytes("prefix", prefix)
@@ -255,7 +255,7 @@ def running_successor(index: DeclaredIndex | None, successor_id: int) -> Declare
 
 
 def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> DeclaredIndex:
-    """`index`, if the rebuild whose successor was `wanted` has succeeded. Raises Conflict."""
+    """Returns `index` if the rebuild with the successor `wanted` has succeeded. Otherwise raises Conflict."""
     if index is None or index.state is DeclaredIndexState.DROPPING:
         raise not_built(wanted.name, None)
     is_alike = (index.prefix, index.fields, index.unique) == (wanted.prefix, wanted.fields, wanted.unique)
@@ -297,7 +297,7 @@ def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filte
 
 
 def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
-    """`wanted` are the filter and the fields that a program declares."""
+    """Whether the index has other time zone transitions than the filter and fields in `wanted`."""
     return have_other_transitions((index.filter or "", *index.fields), wanted)
 
 
@@ -321,7 +321,7 @@ def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
 
 
 def uncounted(index: DeclaredIndex) -> str:
-    """What must follow the number of failed records, so that nobody takes a part for all of them."""
+    """The note for a count of failed records that leaves out silent partitions. Empty if all have answered."""
     if not index.silent_partitions:
         return ""
     return f" (not counting {index.silent_partitions} of the partitions, which did not answer)"

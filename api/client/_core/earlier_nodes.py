@@ -217,7 +217,7 @@ def edits_of(request: Message) -> list[kv_pb2.Edits]:
 
 
 def warn_of_escapes(request: Message) -> None:
-    """Below VALUES_LEVEL. A refusal would stop the programs whose names end in a backslash."""
+    """Below VALUES_LEVEL. A refusal would stop the applications whose names end in a backslash."""
     all_edits = [request.edits] if isinstance(request, PatchMatchesRequest) else edits_of(request)
     paths = [edit.path for each in all_edits for edit in each.fields]
     paths += [path for each in patches_of(request) for path in each.add]
@@ -236,7 +236,7 @@ def keep_edits_at(feature_level: int, request: Message) -> None:
     if feature_level:
         warn_of_escapes(request)
     for edits in edits_of(request):
-        from ..._internal.documents.edits import fit_to_level  # a program without edits starts faster
+        from ..._internal.documents.edits import fit_to_level  # an application without edits starts faster
 
         fit_to_level(edits, feature_level)
 

@@ -21,7 +21,7 @@ def remove_dialects(request: Message) -> bool:
     holder = _filter_holder(request)
     if "(?#" not in (text := getattr(holder, "filter", "")):
         return False
-    from ..._internal.filters.python_patterns import without_dialects  # a program without filters starts faster
+    from ..._internal.filters.python_patterns import without_dialects  # an application without filters starts faster
 
     holder.filter = without_dialects(text)
     return bool(holder.filter != text)

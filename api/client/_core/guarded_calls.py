@@ -1,4 +1,4 @@
-"""The call of a query that wants a read token. No I/O."""
+"""The call of a query inside a transaction, which returns a read token for the commit to check. No I/O."""
 
 from copy import copy
 from typing import Any
@@ -11,7 +11,7 @@ from .calls import CallContext, Effect, Fail, Finish, ReadCall
 
 
 class GuardedQueryCall(ReadCall[QueryResponse]):
-    """It goes to the node that has the queue of its turns. For a query in one shard, that is the shard's leader."""
+    """A query with a read token. It goes to the node that queues its turns: for one shard, the shard's leader."""
 
     lane = "queries"
 
@@ -23,7 +23,7 @@ class GuardedQueryCall(ReadCall[QueryResponse]):
         super().__init__(context, self._turn_key, timeout_s, request, lambda response: response)
 
     def _handle_response(self, response: Any, _now: float) -> Effect[QueryResponse]:
-        if not response.read_token:  # an earlier release ignores the wish for it
+        if not response.read_token:  # an earlier release ignores `with_read_token`
             message = f"a query of a transaction needs feature level {READ_TOKENS_LEVEL}: upgrade all nodes"
             return Fail(error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(READ_TOKENS_LEVEL)}))
         self._context.routing.observe_epoch(response.topology_epoch)

@@ -3,7 +3,7 @@
 from ...proto.ringhold.v1.cluster_pb2 import TopologyResponse
 
 PING_SHARE = 0.25
-"""A connection is pinged when it has been quiet for this share of an attempt's `silence_s`."""
+"""A connection is pinged when it has been quiet for this fraction of an attempt's `silence_s`."""
 
 STANDSTILL_S_MIN = 0.25
 """A wait that ends later than planned by this much shows that the process has stood still, as in a laptop's sleep."""

@@ -23,7 +23,7 @@ from .routing import Routing
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 
 FRAMING_BYTES_MAX = 20
-"""What a request adds to each operation: a tag, a length and an anchor."""
+"""The most bytes that a request adds to each operation: a tag, a length and an anchor."""
 
 NOT_REPEATABLE = (
     "this batch needs several requests, but an anchor or the ID of an InDoubt belongs to only one: "
@@ -35,9 +35,10 @@ CHUNK_MARK = b"c"
 
 
 class LongBatch:
-    """Send and `check` the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
+    """A batch that may need several requests. `given_id` is the caller's request id, if any.
 
-    `given_id` is the caller's id. Without `reported` limits of the nodes, the batch stays whole.
+    Send and `check` the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
+    Without limits `reported` by the nodes, the batch stays whole.
     """
 
     def __init__(self, *, whole: SplitBatch, given_id: bytes | None, reported: Limits | None) -> None:
@@ -69,7 +70,7 @@ class LongBatch:
                 yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
 
     def record(self, chunk: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
-        """Raises the error of a first chunk that has failed as a whole, because nothing is applied then."""
+        """Records a chunk's results. If the first chunk fails as a whole, nothing is applied, so it raises."""
         try:
             results = chunk.results(outcomes)
         except RingholdError as error:
@@ -92,7 +93,7 @@ class LongBatch:
         return next(chunk_spans(self._encoded, self._reported)) == slice(0, len(self._encoded))
 
     def _is_within_any(self, *limits: Limits) -> bool:
-        """Whether a node may accept it. Anchors or too many protobuf fields can still make it too large."""
+        """Whether the batch fits one of the limits. Anchors or too many protobuf fields can still make it too large."""
         byte_limits = [each.batch_bytes_max for each in limits if len(self._encoded) <= each.batch_operations_max]
         if not byte_limits:
             return False
@@ -100,7 +101,7 @@ class LongBatch:
         return request.ByteSize() <= max(byte_limits)
 
     def _repeats_one_request(self) -> bool:
-        """The id and anchor of an InDoubt belong to one chunk. With them, the other chunks would be applied again."""
+        """Whether the caller passed the id or anchor of one chunk's InDoubt, which would reapply the other chunks."""
         if not self._given_id:
             return False
         if self._stays_whole:
@@ -110,7 +111,7 @@ class LongBatch:
 
 
 def limits_to_cut_by(routing: Routing, given_id: bytes | None) -> Limits | None:
-    """None if the batch must stay whole, because a gateway might apply a repeat in spite of the markers."""
+    """The nodes' batch limits, or None if the batch must stay whole because a gateway might ignore the markers."""
     if given_id and routing.feature_level < CHECKED_BATCH_IDS_LEVEL:
         return None
     return routing.batch_limits
@@ -138,7 +139,7 @@ def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator
 
 
 def chunk_id(request_id: bytes, number: int) -> bytes:
-    """A hash, because a suffix could exceed the limit of an id, or give another id of the caller."""
+    """Derives a chunk's request id by hashing. A suffix could exceed the size limit, or collide with another id."""
     digest = sha256(b"chunk %d of %b" % (number, request_id)).digest()
     return digest[:DRAWN_BYTES] + DRAWN_MARK + CHUNK_MARK if is_drawn(request_id) else digest[:REQUEST_ID_BYTES]
 

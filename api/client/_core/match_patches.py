@@ -1,4 +1,4 @@
-"""The request of `patch_matches`, and how far a call has come. See docs/guide/patches.md."""
+"""The request of `patch_matches`, and the progress of a call. See docs/guide/patches.md."""
 
 from dataclasses import replace
 from typing import Any
@@ -11,18 +11,18 @@ from ..operations import EditOptions, PatchMatchesOptions, PatchProgress, check_
 from .query_pages import criteria_of
 
 NAMED_KEYS_MAX = 100
-"""An error has so many of the keys whose records were refused."""
+"""The most keys of refused records that an error lists."""
 
 
 def check_filter(given: Any) -> Any:
-    """None would select all records, and is often a variable that was not set."""
+    """Refuses None as a filter: it would select all records, and is often a variable that was not set."""
     if given is None:
         raise wrong_type("filter", "a dict or its JSON text, with {} for all records", given)
     return given
 
 
 def request_without_edits(wanted: Any, options: PatchMatchesOptions, key_prefix: bytes) -> PatchMatchesRequest:
-    """Raises TypeError for an unknown option."""
+    """Builds the request of `patch_matches`, except for its edits. Raises TypeError for an unknown option."""
     own = PatchMatchesOptions.__optional_keys__ - EditOptions.__optional_keys__
     check_edit_names({name: each for name, each in options.items() if name not in own})
     check_patch_ttl(options.get("ttl"), options.get("keep_ttl", True))
@@ -35,7 +35,7 @@ def request_without_edits(wanted: Any, options: PatchMatchesOptions, key_prefix:
 
 
 class PatchRun:
-    """Counts the finished pages of one call, and tells the program of them. It gives it keys without `key_prefix`."""
+    """Counts the finished pages of one call and reports them to the callbacks, with `key_prefix` removed from keys."""
 
     def __init__(self, options: PatchMatchesOptions, key_prefix: bytes) -> None:
         self._on_progress = options.get("on_progress")
@@ -62,7 +62,7 @@ class PatchRun:
             self._on_progress(self.progress)
 
     def result(self) -> int:
-        """The number of patched records. Raises PartlyPatched if the program has not heard of some refusals."""
+        """The number of patched records. Raises PartlyPatched if records were refused and there is no `on_refused`."""
         if not self._unreported:
             return self.progress.patched
         key, error = self._unreported[0]

@@ -48,7 +48,7 @@ class OutsideWrite:
     """Identifies the client that made the call."""
     keys: list[bytes]
     key_range: KeyRange | None = None
-    """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
+    """The key range of a bulk write. The client doesn't learn which keys it changes, so all of them count."""
 
     def conflicting_key(self, reads: "ReadSet", is_read: Callable[[bytes], bool]) -> bytes | None:
         written = self.keys
@@ -142,7 +142,7 @@ def enclosing_runs() -> Iterator[FunctionRun]:
 
 
 def warn_if_own_client(routing: "Routing", message: str) -> None:
-    """A second client is the way to make a call outside a transaction on purpose."""
+    """Warns if the call uses the client of an enclosing transaction. A second client signals that it is intended."""
     if any(run.routing is routing for run in enclosing_runs()):
         warn_program(message)
 
@@ -209,7 +209,7 @@ def mutated_keys(operations: Iterable[Operation]) -> list[bytes]:
 
 
 def note_bulk_request(routing: "Routing", request: Any) -> None:
-    """For a request that deletes or patches all records that it selects."""
+    """Notes a request that deletes or patches all records that it selects. A dry run counts as a query."""
     if getattr(request, "dry_run", False):
         note_query(routing)
     else:

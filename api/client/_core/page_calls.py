@@ -1,8 +1,11 @@
-"""Fetches a page of a query, a scan or a count: from all leaders at once if possible, otherwise through a gateway.
+"""Fetches a page of a query, a scan or a count: from one leader, from all leaders at once, or through a gateway.
 
-Each leader sends its *share*: the first matches of the partitions that it leads, and which those are. The client merges
-shares only if they have each partition exactly once (P4, P5). It asks a busy leader again. Whatever else is
-unusual, it drops the shares and asks a gateway, which knows how to wait for a leader. See
+A query for one hash tag or one unique value goes straight to its leader, as a Get does. Any node can answer any query,
+so a wrong choice costs a hop and never gives a wrong result.
+
+Otherwise each leader sends a partial result (a `share` in the protocol): the first matches of the partitions that it
+leads, and their numbers. The client merges these only if they cover each partition exactly once (P4, P5). It asks a
+busy leader again. After any other surprise it asks a gateway, which knows how to wait for a leader. See
 docs/internals/query-execution.md.
 """
 
@@ -48,7 +51,7 @@ PAUSE_S = 5.0
 """How long the client leaves its pages to gateways after a leader has failed."""
 
 REFUSALS_MAX = 3
-"""After so many refusals of a share a gateway is asked: a node that takes no more from clients may serve its peers."""
+"""The refusals by leaders after which a gateway is asked: a node that refuses clients may still serve its peers."""
 
 SORT_ID_BYTES = 16
 
@@ -75,7 +78,7 @@ def page_call(
 
 
 class PageCall(ReadCall[Result]):
-    """`accept` makes the result of a response, and of its matches if they are not in it."""
+    """Fetches a page from all leaders or a gateway. `accept` converts the response, and the matches if merged here."""
 
     lane = "queries"
     _is_small = False
@@ -88,27 +91,27 @@ class PageCall(ReadCall[Result]):
         self._query = request
         self.result_of = self._accept = accept
         self._leaders: Sequence[str] = ()
-        """Those whose shares are missing. Empty if a gateway is to be asked."""
+        """The leaders whose partial results are missing. Empty if a gateway is to be asked."""
         self._shares: list[Any] = []
         self._share_timeout_s = context.config.attempt_timeout_s
         self.may_be_coalesced = context.config.coalesce
 
     @property
     def company(self) -> str:
-        """Cheap pages don't wait behind dear ones. Counts wait with aggregates."""
+        """Selects the window, so that cheap pages don't wait behind expensive ones. Counts wait with aggregates."""
         if self._is_small:
             return "small equalities"
         return "" if self._query.count_only else "pages"
 
     def as_member(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
-        """None unless it is an equality. If the call then asks alone, `shapes` learns from its answer."""
+        """The query as a lookup to coalesce, or None if it is no equality. If sent alone, it updates `shapes`."""
         if (member := member_of(self._query, self._timeout_s)) is not None:
             self._accept = self._parse = partial(_observed, partial(observe, shapes, member), self._accept)
             self._is_small = (shape := shapes.get(member.shape)) is not None and not shape.owes
         return member
 
     def for_party(self, party: LookupGroup, members: Sequence[CoalescedLookup]) -> Call[None]:
-        """The call that asks for all members. It takes shares or a gateway, as any other."""
+        """Creates the call that looks up all members at once. Like any page, it asks the leaders or a gateway."""
         request = coalesced_request(members, NODE_LIMITS.page_items_max)
         accept = partial(_observed, party.accept, lambda *_: None)
         call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
@@ -156,7 +159,7 @@ class PageCall(ReadCall[Result]):
             return self._after_failed_shares(errors, now)
         self._context.retry_budget.answers += 1
         if not has_each_partition_once(shares, routing.partition_count):
-            if any(each.share.partitions for each in shares):  # else the query is one for a claim
+            if any(each.share.partitions for each in shares):  # otherwise the query is a lookup through a claim
                 routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
             routing.observe_epoch(merged[0].topology_epoch)
@@ -165,7 +168,7 @@ class PageCall(ReadCall[Result]):
         return self._next_step(now)
 
     def _after_failed_shares(self, errors: dict[str, RingholdError], now: float) -> Effect[Result]:
-        """A gateway would ask the same busy leaders, and the others again. Each share is of a moment in the call."""
+        """Retries only the busy leaders, or else asks a gateway. Earlier results of this call stay valid."""
         reasons = {each.reason for each in errors.values()}
         if reasons == {Reason.OVERLOADED}:
             self._leaders = list(errors)
@@ -204,7 +207,7 @@ class PageCall(ReadCall[Result]):
 
 
 def _may_scan_values(request: AnyPageRequest) -> bool:
-    """Only a gateway answers a count that scans with a filter, so asking the leaders would waste a round trip."""
+    """Whether the request may scan with a filter. Only a gateway counts that way, so the leaders are not asked."""
     if isinstance(request, QueryRequest):
         return request.criteria.allow_scan and request.criteria.filter not in ("", "{}")
     return isinstance(request, kv_pb2.ScanRequest) and bool(request.filter)
@@ -231,7 +234,7 @@ def has_each_partition_once(shares: Sequence[PageResponse], partitions: int) -> 
 
 
 def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | None:
-    """None if the nodes have understood the query differently, or if a share is invalid."""
+    """Merges partial results into a page. None if one is invalid, or the leaders understood the query differently."""
     first = shares[0]
     checksum = first.share.query_checksum  # it covers the ids of declared indexes
     is_of_index = isinstance(first, kv_pb2.GetByIndexResponse)
@@ -271,7 +274,7 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
 def _merge_planned(
     query: QueryRequest, shares: Sequence[Any], answers: Sequence[NodeMatches], bytes_max: int, response: Any
 ) -> MergedPage | None:
-    """Each leader has planned for itself, so they may have chosen different indexes while one is built."""
+    """Merges the partial results of a `query`. None if the leaders chose different indexes, as during a build."""
     first = shares[0].share
     choice, *others = {choice_in(each.share) for each in shares}
     if others:

@@ -24,13 +24,13 @@ from .wire import PageRequest, copy_message, missing_partitions_of
 AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
 
 CLAIMED_INDEXES_MAX = 1_024
-"""With more, all are forgotten. That costs each of them one lookup by a longer way."""
+"""The size at which a cache of indexes with claims is cleared. That costs each of them one slower lookup."""
 
 
 def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
-    """A key of the partition whose leader can answer alone: that of the hash tag, or of the claim of a unique value.
+    """A key of the partition whose leader can answer alone: that of the hash tag, or of a unique value's claim.
 
-    Several unique values have no shares, so the leader of the first serves as their gateway.
+    A lookup of several unique values has no partial results, so the leader of the first serves as its gateway.
     """
     if isinstance(request, queries_pb2.QueryRequest):
         return tag_of(request.criteria) or _claim_of(context, request)
@@ -49,12 +49,12 @@ def _claim_key(claims: kv_pb2.IndexClaims, values: Sequence[bytes | None]) -> by
 
 
 def _detached(claims: kv_pb2.IndexClaims) -> kv_pb2.IndexClaims:
-    """A copy, because a part of a message keeps the whole response in memory."""
+    """Copies the claims, because a part of a message keeps the whole response in memory."""
     return copy_message(claims)
 
 
 def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes | None:
-    """A guess, from the unique indexes that have served queries of this prefix."""
+    """Guesses the key of the query's claim from the unique indexes that have served queries of this prefix."""
     known = context.claimed_paths.get(request.criteria.prefix)
     if not known or request.consistency == kv_pb2.CONSISTENCY_STALE:
         return None
@@ -105,7 +105,7 @@ def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria,
 
 
 def observe_claims(context: CallContext, request: Message, response: Any) -> None:
-    """Records whether the index of a query has claims for lookups. Each response says so, also a page share."""
+    """Records whether the index of a query has claims for lookups. Each response and partial result says so."""
     if not isinstance(request, kv_pb2.GetByIndexRequest):
         if isinstance(request, queries_pb2.QueryRequest):
             _observe_claimed_paths(context, request.criteria, response)

@@ -3,7 +3,7 @@
     format (1) | checksum of the query (4) | size (4) and bytes of the node's token | position | xxh32 of all before (4)
     position: nothing, or size of the index value (4) | index value | key
 
-A node's token only points to the start of a page, but a program may stop within one. Then the position is that of the
+A node's token only points to the start of a page, but a caller may stop within one. Then the position is that of the
 first result that it has not got. The page is fetched again, and what lies before the position is left out. A count of
 results would not do: records may have come or gone since. See docs/guide/queries.md.
 
@@ -37,8 +37,9 @@ Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
 
 FORMAT = b"\x02"
+"""The first byte of a token that continues forwards."""
 PREVIOUS_FORMAT = b"\x03"
-"""The tokens of nodes begin with 1."""
+"""The first byte of the token of a previous page. The tokens of nodes begin with 1."""
 
 PAGE_SIZE_MAX = 2**32 - 1
 """The largest value of the `limit` field. Nodes accept less, and their error names the limit."""
@@ -47,7 +48,7 @@ NUMBER_BYTES = 4
 SELECTING_FIELDS = frozenset(
     {"index", "equals", "prefix", "range", "select", "filtered", "hash_tag", "where", "filter", "descending", "segment"}
 )
-"""The other fields of a query may differ from page to page."""
+"""The fields that a token's checksum covers. The other fields of a query may differ from page to page."""
 
 
 class DefaultPageSize(int):
@@ -60,12 +61,12 @@ GROWN_PAGE_SIZE_MAX = 1_000
 """The default of the nodes' `page_items_max`."""
 
 GROWN_PAGE_BYTES = MIB
-"""Stays well below `page_bytes_max`: each node reads up to that limit, and the merge discards the excess."""
+"""The target size of a grown page. Each node reads up to `page_bytes_max`, and the merge discards the excess."""
 
 RESPONSE_BYTES_MAX = 4 * MIB
 
 GROWN_PAGE_S = 0.5
-"""Raising it saves round trips to distant nodes, and makes other queries wait longer on slow ones."""
+"""The target duration of a grown page. More saves round trips, but makes other queries wait longer on slow nodes."""
 
 
 def page_budget_s(config: ClientConfig, timeout_s: float) -> float:
@@ -106,33 +107,33 @@ class Pages:
         self._query = query
         self._left = None if limit is None else int(limit)
         self.is_unread_page = bool(limit)
-        """Whether it has a limit, and has sent no request. Without a limit, an early token is a checkpoint."""
+        """Whether the query has a limit and has sent no request. Without a limit, an early token is a checkpoint."""
         self._page_size = self._page_size_min = int(page_size)
         # A partial page that is too slow loses partitions instead of failing, so it would not be retried.
         may_grow = type(page_size) is DefaultPageSize and not flags.get("allow_partial")
         self._page_size_max = GROWN_PAGE_SIZE_MAX if may_grow else self._page_size
         self._budget_s = budget_s
         self._last_matches: Sequence[tuple[bytes, bytes]] = ()
-        """Those of the last response, until `resize` has measured them."""
+        """The matches of the last response, until `resize` has measured them."""
         self._received = 0
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
-        """A test of the client. An item that fails it does not count for the limit."""
+        """A client-side filter. An item that fails it does not count towards the limit."""
         self.check_skipped: Callable[[Any], object] | None = None
-        """Raises for an item that was kept only because its test fails, if an offset would hide that."""
+        """Called for each item that an offset skips. It raises if `keeps` had an error for that item."""
         self._has_dropped = False
         self._last_page_token = b""
         """The node's token with which the last page was fetched."""
         self._first: Position | None = None
-        """Items before this one are left out of the next page."""
+        """The position at which the next page starts. Earlier items are left out."""
         self._has_ended = False
         self._first_page_token = b""
         """The node's token that continues at any position."""
         self._has_previous = False
         self._front: Position | None = None
-        """That of the first item, if others may precede it."""
+        """The position of the first returned item, if others may precede it."""
         self._earlier: list[Any] | None = None
-        """While a previous page is read backwards: its items so far, the last one first. It ends before `_front`."""
+        """The items of a previous page while it is read backwards, the last one first. It ends before `_front`."""
         self._given_token: str | None = None
         self.missing_partitions: tuple[int, ...] = ()
         self.stale = False
@@ -249,7 +250,7 @@ class Pages:
         return items
 
     def _accept_earlier(self, earlier: list[Any], items: list[Any], next_token: bytes) -> list[Any]:
-        """Returns nothing until it has the whole previous page. Then the query goes forward again, from its end."""
+        """Collects a previous page, and returns nothing until it is complete. Then the query goes forward again."""
         assert self._left, "a previous page has a size"
         earlier += [each for each in items if position_of(each) != self._front]
         if next_token and len(earlier) <= self._left:
@@ -311,7 +312,7 @@ class Pages:
 
 @cache
 def _stored_pages() -> ModuleType:
-    """A program that makes no query starts faster without this module, and an import for each page is slow."""
+    """Imports stored_pages.py at the first page. That keeps the start fast, and avoids a slow import for each page."""
     from . import stored_pages
 
     return stored_pages
@@ -329,7 +330,7 @@ def encode_token(checksum: bytes, node_token: bytes, first: Position | None, kin
 
 
 def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
-    """Raises InvalidRequest (BAD_PAGE_TOKEN). It detects mistakes. A forged token selects no other keys.
+    """Returns a token's parts. Raises InvalidRequest for a damaged one. A forged token selects no other keys.
 
     >>> decode_token(encode_token(b"1234", b"page", (b"Paris", b"ada")), b"1234")
     (b'page', (b'Paris', b'ada'))

@@ -1,10 +1,10 @@
-"""Joins the records that exist when a watch begins to its changes. No I/O. See docs/guide/watches.md.
+"""Combines the records that exist when a watch begins with its changes. No I/O. See docs/guide/watches.md.
 
 The watch begins first, and the records are read afterwards, so nothing is missed. A record may then be newer than the
 position of the watch. The changes up to its version are left out, so that a key never goes back to an older state.
 
-The records of a standby have the versions of its source, which say nothing about positions in its own history. So there
-the watch looks ahead, to find the changes that have brought the reported copies.
+The records of a standby are *copies*: they have the versions of its source, which say nothing about positions in its
+own history. There the watch looks ahead to *place* each reported copy, by finding the change that brought it.
 """
 
 from typing import TypeAlias
@@ -14,17 +14,20 @@ from ..._internal.wire.watch_token import decode_watch_token
 from ..results import Change, ChangeKind, Record
 
 VERSIONS_AHEAD = 2**36
-"""The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
-exceed those that the source has given out since the last point. Raising a revision ends watches, so it must be rare."""
+"""The least distance by which the revisions of a standby exceed those of its source.
+
+After a promotion, new versions then also exceed those that the source has assigned since the last restore point.
+Raising a revision ends watches, so it must be rare.
+"""
 
 UNPLACED_COPIES_MAX = 20_000
-"""After so many, the watch looks ahead, so that it can forget them."""
+"""The number of unplaced copies at which the watch looks ahead, so that it can forget them."""
 
 Copy: TypeAlias = tuple[bytes, int, int]
 
 
 class PresentRecords:
-    """`token` is the position at which the watch has begun. Only the records that changed since then are remembered."""
+    """Tracks the reported records that have changed since `token`, the position at which the watch began."""
 
     def __init__(self, token: bytes) -> None:
         self._start = decode_watch_token(token).revisions
@@ -56,7 +59,7 @@ class PresentRecords:
             self._arrivals[copy_of(change.record)] = change.partition, change.version
 
     def place_copies(self, token: bytes) -> None:
-        """`look_at` has had all changes up to `token`, which is later than the reading of the reported records."""
+        """Places the reported copies. `look_at` must have seen all changes up to `token`, taken after the records."""
         for copy in self._unplaced:
             if copy in self._arrivals:
                 self._leave_out(copy[0], *self._arrivals.pop(copy))
@@ -72,13 +75,13 @@ class PresentRecords:
         return change.version <= self._newer_versions.get(change.key, 0)
 
     def are_before(self, token: bytes) -> bool:
-        """Whether a watch that continues at `token` has no change that they include."""
+        """Whether a watch that continues at `token` gets no change that a reported record already includes."""
         revisions = decode_watch_token(token).revisions
         return all(revisions[partition] >= version for partition, version in self._newest.items())
 
 
 def copy_of(record: Record) -> Copy:
-    """The version alone is not enough, because a standby can get another source."""
+    """Identifies a copy. The version alone is not enough, because a standby can get another source."""
     return record.key, record.version, hash(record.value)
 
 

@@ -21,13 +21,13 @@ from .earlier_patterns import remove_dialects
 from .pages import Pages, encode_token
 
 OFFSET_MARK = b"\x00offset"
-"""In place of a node's token, none of which begins so: the query has not yet skipped the offset that follows."""
+"""Replaces the node's token while the offset that follows is not yet skipped. No node's token begins like this."""
 
 
 def criteria_of(
     filter: Filter | None, prefix: Text = b"", hash_tag: Text | None = None, allow_scan: bool = False
 ) -> queries_pb2.Criteria:
-    """Raises InvalidRequest for a filter that a node would refuse."""
+    """Builds the selection of a query. Raises InvalidRequest for a filter that a node would refuse."""
     criteria = queries_pb2.Criteria(prefix=to_bytes("prefix", prefix), allow_scan=check_bool("allow_scan", allow_scan))
     if filter is not None:
         criteria.filter = parse_filter(filter_text(filter)).text
@@ -50,13 +50,13 @@ def query_request(
 
 
 class QueryPages(Pages):
-    """The pages of a `QueryRequest`. Its items are matches, whose index values only say where they stand."""
+    """The pages of a `QueryRequest`. Its items are matches, whose index values only serve as positions."""
 
     _is_start_exact = True
     _first_limit = 0
     _is_first_response = True
     is_one_read = True
-    """Whether it has seen each partition at one moment, so that no record can have moved behind its position."""
+    """Whether each partition was read at a single moment, so that no record can have moved behind the position."""
 
     def __init__(self, *, query: queries_pb2.QueryRequest, offset: int = 0, **options: Any) -> None:
         if not 0 <= check_int("offset", offset) <= OFFSET_MAX:
@@ -65,13 +65,13 @@ class QueryPages(Pages):
         self.request = query
         self._options = {**options, "offset": offset}
         self._skip = int(offset)
-        """What is left of the offset, unless a node's token has that."""
+        """The part of the offset that remains to be skipped, unless a node's token holds it."""
         self._whole_skip = offset
         super().__init__(query=query, **options)
         self.explanation: QueryExplanation | None = None
-        """Of all pages so far, if the request has `explain`."""
+        """The combined explanation of all pages so far, if the request has `explain`."""
         self._warnings: dict[str, bool] = {}
-        """Those of the nodes, and whether each was issued."""
+        """The warnings of the nodes, and whether each was issued."""
 
     def new_warnings(self) -> list[str]:
         """Returns each warning of the nodes once. An explanation has its advice instead."""
@@ -109,7 +109,7 @@ class QueryPages(Pages):
         self._first_limit = count
 
     def next_request(self) -> Any:
-        """The nodes skip the offset, unless only the client knows which records match."""
+        """Returns the next request. The nodes skip the offset, unless only the client knows which records match."""
         if (request := super().next_request()) is None:
             return None
         request.offset = self._skip if self.keeps is None else 0
@@ -122,7 +122,7 @@ class QueryPages(Pages):
         return request
 
     def _sorted_limit(self) -> int:
-        """Each page repeats an in-memory sort, so a caller that reads past the first gets the rest in large pages."""
+        """The page size for an in-memory sort. Each page repeats the sort, so pages after the first are large."""
         if self._is_first_response or not self.request.order_by:
             return 0
         if self._left is None or self._has_dropped:
@@ -130,7 +130,7 @@ class QueryPages(Pages):
         return min(SORTED_PAGE_ITEMS_MAX, self._left + self._skip)
 
     def token_after_page(self) -> str | None:
-        """While the client skips, no position stands for what is left of the offset, so the query begins again."""
+        """The token that continues after this page. While the client skips an offset, it restarts the query."""
         if self._skip and not self._has_ended:
             return encode_token(self._checksum(), OFFSET_MARK + self._whole_skip.to_bytes(2), None)
         return super().token_after_page()

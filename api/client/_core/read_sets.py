@@ -1,7 +1,7 @@
-"""What one run of the function of a transaction has read and wants to write. No I/O.
+"""The reads and the buffered writes of one run of a transaction function. No I/O.
 
-As in etcd's STM, the writes are committed on condition that all that was read is unchanged. See
-docs/guide/transactions.md.
+As in etcd's STM, the writes are committed on condition that all that was read is unchanged. Otherwise the function runs
+again. See docs/guide/transactions.md.
 """
 
 import threading
@@ -40,14 +40,14 @@ from .routing import Routing
 from .wire import indexes_of
 
 Records: TypeAlias = Mapping[bytes, Record | None]
-"""By their keys. None stands for a key without a record."""
+"""Records by their keys. None stands for a key without a record."""
 Writes: TypeAlias = Mapping[bytes, Set[bytes] | Delete]
 
 FILTER_SHOWN_MAX = 200
 
 
 class ReadSet:
-    """The records that a run has `read`, and its `writes`. It reads from `snapshot`, which is of one instant, first."""
+    """The records that a run has `read`, and its `writes`. Reads try `snapshot` first, which is consistent."""
 
     def __init__(self, snapshot: Records, routing: Routing) -> None:
         self.read: dict[bytes, Record | None] = {}
@@ -55,17 +55,17 @@ class ReadSet:
         self.before_commit: dict[Callable[[], Any], None] = {}
         """The `before_write` of each view and collection through which the run has stored a value."""
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
-        """With asyncio, the key of each call of `patch` and `increment`, which gets into `writes` only at its end."""
+        """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
         self.has_ended = False
         self.needs_higher_level = False
         """Whether a read or write was refused because of the feature level that the client knows."""
         self.lock = threading.RLock()
-        """For a function with threads. Never held during I/O or the program's code, which may wait for a thread."""
+        """Guards against the function's threads. Never held during I/O or application code, which may await one."""
         self._key_locks: dict[bytes, threading.RLock] = {}
         self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
-        """By their ranges and digests, so that a repeated query counts once."""
+        """What the queries have read, by their ranges and digests, so that a repeated query counts once."""
         self._criteria: dict[bytes, Criteria] = {}
-        """Those of the queries, by the key on which they take turns."""
+        """The criteria of the queries, by the key on which they take turns."""
         self._examined: dict[bytes, None] = {}
         """Some of the keys that the queries have examined."""
         self._found: dict[bytes, Record] = {}
@@ -85,11 +85,11 @@ class ReadSet:
             raise ValueError("the transaction has ended: use it only inside of its function")
 
     def lock_of(self, key: bytes) -> "threading.RLock":
-        """Each writer of a key holds it, from its look at the record to its `write`. Readers don't wait for it."""
+        """The lock that a writer of the key holds from reading the record until `write`. Readers don't take it."""
         return self._key_locks.setdefault(key, threading.RLock())
 
     def missing(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Those of the keys that must be fetched and added before `record` knows them. Raises InvalidRequest."""
+        """Returns the keys that must be fetched and added before `record` knows them. Raises InvalidRequest."""
         known = self.writes, self.read, self._found
         with self.lock:
             new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
@@ -98,13 +98,13 @@ class ReadSet:
         return [key for key in new if key not in self._snapshot]
 
     def add(self, key: bytes, record: Record | None) -> None:
-        """Of two reads of a key that ran side by side, the first counts for both."""
+        """Records a read. If two reads of a key ran concurrently, the first counts for both."""
         with self.lock:
             self._check_room(reads=key not in self.read)
             self.read.setdefault(key, record)
 
     def add_query(self, criteria: Criteria, page: QueryResponse, records: Iterable[Record]) -> None:
-        """Raises InvalidRequest if the commit could not compare all queries."""
+        """Records a query and its results. Raises InvalidRequest if the commit could not compare all queries."""
         read = decode_read_token(page.read_token)
         identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
         with self.lock:
@@ -137,7 +137,7 @@ class ReadSet:
 
     @property
     def all_stripes(self) -> set[bytes]:
-        """A turn to write these keys excludes all other queries across shards under the same prefixes."""
+        """The keys whose write turns exclude all other queries across shards under the same prefixes."""
         prefixes = {self._criteria[key].prefix for key in self.filter_keys}
         return {key_of_stripe(prefix, stripe) for prefix in prefixes for stripe in range(STRIPES)}
 
@@ -260,7 +260,7 @@ class ReadSet:
         return compared, reread
 
     def comparisons(self, keys: Iterable[bytes]) -> list[Comparison]:
-        """They hold if these keys are as the run has read them, and no query has another result."""
+        """The conditions of the commit: these keys are as the run has read them, and no query has another result."""
         records: list[Comparison] = [
             Compare(key, version=each.version) if (each := self.read[key]) else Compare(key, exists=False)
             for key in keys

@@ -1,4 +1,4 @@
-"""Patches and increments of a value that a transaction has read, with the results that the cluster has for them."""
+"""Applies a patch or an increment to a value inside a transaction, with the same result as on a node."""
 
 from ..._internal.documents.edits import check_edits, edits_in
 from ..._internal.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
@@ -7,11 +7,11 @@ from ...proto.ringhold.v1.kv_pb2 import PatchRequest
 from ..operations import NUMBER_MAX, NUMBER_MIN, Patch
 
 DIGITS_MAX = 20
-"""Of a number of 64 bits, with its sign."""
+"""The length of the longest 64-bit number, with its sign."""
 
 
 def patched_value(stored: bytes, patch: Patch) -> bytes:
-    """Raises InvalidRequest for a wrong patch, and Conflict if it does not fit the value."""
+    """Applies a patch to a value. Raises InvalidRequest for an invalid patch, and Conflict if it does not fit."""
     patch._fill(request := PatchRequest())
     merge = request.merge or request.edits.merge
     check_edits(edits := edits_in(request.edits))
@@ -26,7 +26,7 @@ def patched_value(stored: bytes, patch: Patch) -> bytes:
 
 
 def incremented_number(key: bytes, stored: bytes, by: int) -> int:
-    """Raises Conflict unless the value and the sum are numbers of 64 bits."""
+    """Adds to a stored number. Raises Conflict unless the value and the sum are 64-bit numbers."""
     number = int(stored) if len(stored) <= DIGITS_MAX and stored.removeprefix(b"-").isdigit() else 0
     if b"%d" % number != stored or not NUMBER_MIN <= number <= NUMBER_MAX:
         raise Conflict(Reason.NOT_A_NUMBER, f"the value is not a decimal number of 64 bits: {format_key(key)}")

@@ -24,16 +24,16 @@ EXCESS_WITHOUT_GETS_MIN = 20
 
 
 class RetryBudget:
-    """Shared by all calls of a client. `answers` is to be increased for each response."""
+    """The token bucket for retries, shared by all calls of a client. Calls increase `answers` for each response."""
 
     def __init__(self) -> None:
         self.answers = 0
         self.answered_gets = 0
-        """Part of `answers`. Nodes answer Gets while they refuse all else, so these must not hide an overload."""
+        """The Gets among `answers`. Nodes answer Gets while they refuse all else, so these must not hide overload."""
         self.failures = 0
         """The attempts that have failed and are repeated, other than those refused as OVERLOADED."""
         self.held_until: dict[tuple[type, str], float] = {}
-        """By type of request and endpoint. Empty unless the budget is exhausted."""
+        """Until when requests are refused unsent, by their type and endpoint. Empty unless the budget is exhausted."""
         self._tokens = RETRIES_SAVED_MAX
         self._filled_at = -inf
         self._answers_when_filled = 0
@@ -45,7 +45,7 @@ class RetryBudget:
         self._excess_intervals = 0
 
     def record_refused_call(self, now: float, *, is_get: bool) -> None:
-        """A call was refused for the first time."""
+        """Records that a call was refused for the first time."""
         self._end_interval(now)
         self._refused_calls += 1
         self._refused_gets += is_get

@@ -21,7 +21,7 @@ OperationResult: TypeAlias = Record | int | RingholdError
 
 @dataclass(slots=True)
 class RetryGroup:
-    """`keys` and `results` are indexed by the position of the operation in the batch.
+    """Operations of a batch that are retried together. `keys` and `results` are indexed by position in the batch.
 
     `results` holds the final results so far. The group is complete when an attempt has given one for each operation.
     """
@@ -42,6 +42,7 @@ class RetryGroup:
 
     @property
     def is_named(self) -> bool:
+        """Whether the caller gave the request id but no anchor, so that the partition must be asked for it."""
         return isinstance(self.retries, MutationRetryState) and self.retries.is_named
 
     @property

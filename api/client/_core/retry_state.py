@@ -93,7 +93,7 @@ class MutationRetryState:
         self.is_named = not anchor and not is_drawn(request_id)
 
     def must_ask_for_anchor(self, feature_level: int) -> bool:
-        """Whether it needs the answer to ANCHOR_WANTED. If a gateway may have none, it warns and does without."""
+        """Whether the partition must be asked for the anchor. If the cluster can't answer that, warns and goes on."""
         if self.is_named and feature_level < ANCHOR_WANTED_LEVEL:
             self.is_named = False
             warn_of_missing_anchor(f"below feature level {ANCHOR_WANTED_LEVEL}")
@@ -182,7 +182,7 @@ def draw_request_id(rng: Random) -> bytes:
 
 
 def warn_of_missing_anchor(when: str) -> None:
-    from ..._internal.program_warnings import warn_program  # a program without warnings starts faster
+    from ..._internal.program_warnings import warn_program  # an application without warnings starts faster
 
     warn_program(
         f"a request_id without an anchor does not keep another call from counting again {when}: give the request_id "

@@ -84,12 +84,11 @@ UNKNOWN_PARTITION = PartitionState()
 
 
 class Routing:
-    """Endpoints and their health, and the state of each partition in the topology.
+    """The client's view of the cluster: the endpoints and their health, and the state of each partition.
 
-    `cluster_id` is the cluster that the client belongs to: that of the first topology that it received. It is empty
-    until then, and never changes. `metadata` names it in every request, so that nodes of another cluster refuse them.
-    It also names the client's release, so that later nodes can answer in its terms.
-    It also has the `credentials`.
+    `cluster_id` comes from the first topology that the client receives. It is empty until then, and never changes.
+    `metadata` goes with every request. It has the `credentials`, the cluster id, so that nodes of another cluster
+    refuse the request, and the client's release, so that later nodes can answer in its terms.
     """
 
     def __init__(
@@ -104,11 +103,11 @@ class Routing:
         self._unresponsive: set[str] = set()
         self._partitions: list[PartitionState] = []
         self._leaders: Sequence[str] = ()
-        """Each leader in `_partitions` once, and "" if one is unknown. Only a topology changes them."""
+        """The distinct leaders in `_partitions`, with "" for an unknown one. Only a topology changes them."""
         self._first_ips: dict[str, str] = {}
-        """The IP address that the first topology with one has named, by the address of the node."""
+        """The first IP address that a topology has named for each node, by the node's address."""
         self._alternatives: dict[str, str] = {}
-        """The other way to each node that has two: by its name, and by its IP address."""
+        """The second address of each node that is reachable both by its name and by its IP address."""
         self._reaches_nodes = False
         """Whether a node has answered at its own address. A client behind a load balancer must not try their IPs."""
         self.nodes: Mapping[str, KnownNode] = {}
@@ -119,9 +118,9 @@ class Routing:
         """Whether the only node is that of a local directory, which sleeps whenever this machine does."""
         self.cluster_id = ""
         self.feature_level = 0
-        """The highest that a topology has named."""
+        """The highest feature level that a topology has named."""
         self.batch_limits: Limits | None = None
-        """The last that a node has reported. Nodes up to 0.4.0 report none."""
+        """The batch limits that a node has last reported. Nodes up to 0.4.0 report none."""
         self.reads_during_restores = 0
         """The number of responses with `version_may_return`."""
         self.is_first_release = False
@@ -303,7 +302,7 @@ class Routing:
         self._addresses = addresses
 
     def _ways_to(self, node: cluster_pb2.Node) -> Sequence[str]:
-        """The addresses of a node, the best first: that with fewer failures, and its IP address if it has a new one.
+        """The addresses of a node, the best first: the one with fewer failures, or its IP address if that is new.
 
         DNS may give the old one for a while, during which all other nodes may get new ones, too.
         """

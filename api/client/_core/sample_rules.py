@@ -30,7 +30,7 @@ TYPO_LENGTH_MIN = 4
 """Shorter names, such as "id" and "uid", often differ by one letter on purpose."""
 
 WRONG_LETTER_LENGTH_MIN = 7
-"""The same for a replaced letter, as in "date" and "rate"."""
+"""The shortest length at which one replaced letter counts as a typo. "date" and "rate" differ on purpose."""
 
 FOREIGN_NAMES = {
     **{name: f"did you mean '${name}'?" for name in ("and", "or", "nor")},
@@ -52,9 +52,9 @@ class FieldUse:
     operands: list[Operand | None] = field(default_factory=list)
     """None stands for a test that is not a comparison."""
     is_optional: bool = False
-    """The filter tests the field with `$exists`, so the application expects records without it."""
+    """Whether the filter tests the field with `$exists`, so that the application expects records without it."""
     is_negated: bool = False
-    """Records without the field meet a condition on it, so a misspelling selects too many."""
+    """Whether records without the field meet a condition on it, so that a misspelling selects too many."""
 
     @property
     def shape(self) -> tuple[object, ...]:
@@ -63,7 +63,7 @@ class FieldUse:
 
 
 def field_uses(filter: Filter) -> dict[Path, FieldUse]:
-    """Raises InvalidRequest for an invalid filter.
+    """Returns how a filter uses each of its fields. Raises InvalidRequest for an invalid filter.
 
     >>> uses = field_uses({"a": {"$ne": 1}, "b": None, "c": {"$ne": None}, "d": {"$exists": False}, "e": 1})
     >>> sorted(path for path, use in uses.items() if use.is_negated)
@@ -94,7 +94,7 @@ def _operands(condition: Condition) -> Sequence[Operand]:
 
 
 class RecordSample:
-    """Some records. Its methods yield the texts of warnings."""
+    """A sample of stored records. Its `*_mistakes` methods yield warning messages."""
 
     def __init__(self, values: Iterable[bytes]) -> None:
         self.documents: list[dict[str, Any]] = []
@@ -109,7 +109,7 @@ class RecordSample:
         return bool(self._values(path))
 
     def field_mistakes(self, fields: Iterable[FieldUse], named: Sequence[Path]) -> Iterator[str]:
-        """`named` are all paths of the call. If it has both spellings of a field, both are meant."""
+        """Finds misspelled or mistyped fields. Two spellings that are both `named` in the call are both meant."""
         if self._has_misencoded and not self.documents:
             yield "the sampled records are not JSON objects: they were encoded twice, or with str() instead of as JSON"
         for use in fields:
@@ -138,7 +138,7 @@ class RecordSample:
         return list(filter(is_numeric_text, self._values(names_of(path))))
 
     def order_mistakes(self, path: str, results: list[str], where: str) -> Iterator[str]:
-        """Digits of one length, such as postcodes, have the same order as strings and as numbers."""
+        """Finds numbers that are ordered as strings. Digits of one length, such as postcodes, sort alike either way."""
         texts = results + self.numeric_texts(path)
         if not all(each.isdigit() and len(each) == len(texts[0]) for each in texts):
             yield (
@@ -210,7 +210,7 @@ def is_misspelling(name: str, known: str) -> bool:
 
 
 def _is_like_pattern(given: str, values: Sequence[str]) -> bool:
-    """Whether it has the wildcard of SQL's LIKE at one end, and the rest occurs in a value."""
+    """Whether an operand has the wildcard of SQL's LIKE at one end, and the rest occurs in a value."""
     part = given.strip("%")
     if part == given or not part[:1].isalpha() or any("%" in each for each in values):
         return False

@@ -19,14 +19,14 @@ SPLIT_OPERATIONS_MIN = 20
 """Smaller batches are sent whole: more calls would cost more than they save."""
 
 NODE_LIMITS = Limits()
-"""A larger batch has one call, so that whether a node refuses it does not depend on the number of leaders."""
+"""The default limits. A larger batch is not split, so that its refusal does not depend on the number of leaders."""
 
 BATCH_LIST_ITEMS_MAX = 48_000
 """A node accepts 64,000 protobuf fields, and an operation has fewer than 16 outside its lists."""
 
 
 class SplitBatch:
-    """`calls` must run side by side. `results` combines their outcomes. See BatchCall for `encoded`."""
+    """A batch as one call per leader. Run `calls` concurrently, and combine their outcomes with `results`."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class SplitBatch:
 
     @property
     def surely_fits(self) -> bool:
-        """Whether it is within the limits of a request, with ample room for anchors."""
+        """Whether the batch is within the limits of a request, with ample room for anchors."""
         if self._count > NODE_LIMITS.batch_operations_max or self._size_bytes > NODE_LIMITS.batch_bytes_max // 2:
             return False
         if self._size_bytes <= 2 * BATCH_LIST_ITEMS_MAX:  # an item takes at least two bytes

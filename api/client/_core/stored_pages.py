@@ -1,4 +1,4 @@
-"""Makes the results of a page from matches that have travelled as stored (api/_internal/wire/stored_rows.py).
+"""Decodes the results of a page whose matches were sent in their stored format (api/_internal/wire/stored_rows.py).
 
 The constructor of a frozen dataclass makes a call for each field, which was the largest cost of a page. So each result
 is filled in as a draft that has the same slots, and then gets its class. Importing this module wraps the slot
@@ -34,7 +34,7 @@ class MatchDraft(Generic[Content]):
 
 
 def _decoded_on_demand(slot: Any) -> property:
-    """The records of a page have their index entries as stored, until the program reads them."""
+    """Wraps the slot `Record.indexes` in a property that decodes stored index entries when they are first read."""
     stored_in, store = slot.__get__, slot.__set__
 
     def indexes(record: Record[Any]) -> Any:

@@ -1,8 +1,9 @@
-"""The ticket with which a transaction waits for those of other clients, as in Lamport's bakery. No I/O.
+"""The ticket with which a transaction queues for contended keys, as in Lamport's bakery algorithm. No I/O.
 
-Its number exceeds those that the reads of the transaction have reported, and it is the same in the queues of all keys.
-So transactions are served in the order of their arrival, and never wait for each other in a circle. A turn only saves
-work: if a node does not grant it, the transaction competes without one. See docs/internals/transactions.md.
+A ticket's number exceeds those that the transaction's reads have reported, and is the same in the queues of all keys.
+So transactions are served in order of arrival, and never wait for each other in a cycle. A ticket has its *turn* when
+it is first on all nodes. A turn only saves work: if a node does not grant it, the transaction competes without one. See
+docs/internals/transactions.md.
 """
 
 from collections.abc import Collection, Sequence
@@ -47,7 +48,7 @@ CANDIDATES_MAX = 256
 
 @dataclass(slots=True)
 class Place:
-    """The keys of a ticket on one node, and what that node has last said."""
+    """The keys of a ticket on one node, and that node's last answer."""
 
     read_keys: list[bytes] = field(default_factory=list)
     written_keys: list[bytes] = field(default_factory=list)
@@ -56,7 +57,7 @@ class Place:
 
 
 class TurnTicket:
-    """The ticket of one transaction. `addresses` are the nodes that may have it. Unless it is empty, `end` is due."""
+    """The ticket of one transaction. `addresses` are the nodes that may hold it. If there are any, call `end`."""
 
     def __init__(self, context: CallContext) -> None:
         self.addresses: set[str] = set()
@@ -80,7 +81,7 @@ class TurnTicket:
         return cast("Call[bool]", TakeTurnCall(context=self._context, ticket=self, keys=keys, deadline=deadline))
 
     def take_last(self, key: bytes, deadline: float) -> Call[bool]:
-        """As `take`, for one key that need not have a record. Its node chooses the number."""
+        """The call that waits for the turn of one key, which need not have a record. Its node chooses the number."""
         call = self.take((), [key], deadline)
         self.number = 0
         return call
@@ -99,7 +100,7 @@ class TurnTicket:
 
 
 class TakeTurnCall:
-    """Sets `TurnTicket.has_turn` unless a node fails or the deadline passes. Its result is whether it had to wait."""
+    """Waits for a ticket's turn, and returns whether it had to wait. It gives up at a failure or the deadline."""
 
     def __init__(self, *, context: CallContext, ticket: TurnTicket, keys: dict[bytes, bool], deadline: float) -> None:
         self._context = context

@@ -1,4 +1,4 @@
-"""A span for each call of a client, with all its attempts. It is imported only if traces are wanted."""
+"""Creates an OpenTelemetry span for each call of a client. It is imported only if traces are wanted."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,7 +17,7 @@ Result = TypeVar("Result")
 
 
 class TracedCall(Generic[Result]):
-    """Stands for a call, and adds the headers of its span to its requests and to those of its parts."""
+    """Wraps a call, and adds the headers of its span to its requests and to those of its parts."""
 
     def __init__(self, call: Call[Result], span: trace.Span) -> None:
         self._call = call
@@ -25,7 +25,7 @@ class TracedCall(Generic[Result]):
         self.may_be_coalesced = getattr(call, "may_be_coalesced", False) and not span.is_recording()
 
     def __getattr__(self, name: str) -> Any:
-        """The wait in the window is a part of the span."""
+        """Delegates to the call, so that its wait in the window is a part of the span."""
         return getattr(self._call, name)
 
     def start(self, now: float) -> Effect[Result]:
@@ -59,12 +59,12 @@ class CallTracer:
 
     @staticmethod
     def needs_span(call: object) -> bool:
-        """Not a part of another call, and not the stream of watches, which may last for days."""
+        """Whether a call gets a span. Parts of other calls don't, nor does the watch stream, which may last days."""
         return not isinstance(call, TracedCall | StartedCall | WatchStreamCall)
 
     @contextmanager
     def span_of(self, call: Call[Result]) -> Iterator[Call[Result]]:
-        """The span is a child of the program's current one."""
+        """Traces a call in a child of the application's current span."""
         span = self._tracer.start_span(
             "Topology", kind=trace.SpanKind.CLIENT, attributes={"db.system.name": "ringhold"}
         )
@@ -80,7 +80,7 @@ class CallTracer:
 
 
 def call_tracer() -> CallTracer | None:
-    """With the provider of the program, or else one as the environment says. Raises ImportError and ValueError."""
+    """A tracer with the application's provider, or else with the environment's. Raises ImportError and ValueError."""
     provider = trace.get_tracer_provider()
     if not isinstance(provider, trace.ProxyTracerProvider | trace.NoOpTracerProvider):
         return CallTracer(provider)

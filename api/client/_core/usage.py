@@ -67,10 +67,10 @@ class QuotaUsage:
 
 
 class UsageCall(AnyReleaseCall[Usage]):
-    """It stays with the node that counts, and has its whole timeout again whenever the count has advanced."""
+    """Counts usage. It stays with the node that counts, and restarts its timeout whenever the count advances."""
 
     _counted: Mapping[str, int] = MappingProxyType({})
-    """By node. If one has answered too late, the next begins a count of its own."""
+    """The progress of the count on each node. If a node answers too late, the next begins a count of its own."""
     _counter = ""
     _waits_for_node = False
     """The node reports its progress at the end of each attempt."""
@@ -93,7 +93,7 @@ class UsageCall(AnyReleaseCall[Usage]):
 def count_request(
     prefix: Text, *, depth: int, limit: int | None, separators: Text, partition: int | None, max_age: Duration
 ) -> usage_pb2.CountUsageRequest:
-    """Raises InvalidRequest and TypeError."""
+    """Builds the request of `Admin.usage`. Raises InvalidRequest and TypeError."""
     request = usage_pb2.CountUsageRequest(
         prefix=to_bytes("prefix", prefix),
         separators=to_bytes("separators", separators),
@@ -108,7 +108,7 @@ def count_request(
 
 
 def quota_request(prefix: Text, bytes_max: int) -> usage_pb2.ChangeQuotaRequest:
-    """Raises InvalidRequest and TypeError."""
+    """Builds the request that sets a quota. Raises InvalidRequest and TypeError."""
     limit = within("bytes_max", bytes_max, 0, BYTES_MAX)
     return usage_pb2.ChangeQuotaRequest(prefix=to_bytes("prefix", prefix), bytes_max=limit)
 

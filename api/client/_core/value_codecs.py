@@ -1,4 +1,4 @@
-"""Codecs convert between the values of a program and the bytes of records.
+"""Codecs convert between the values of an application and the bytes of records.
 
 There is none for pickle: reading a pickle runs code, so every writer of a key could take over all of its readers.
 """
@@ -88,7 +88,7 @@ CODECS: Mapping[str, Codec[Any]] = {
 
 
 def codec_of(codec: Codec[Any] | CodecName) -> Codec[Any]:
-    """Raises InvalidRequest if there is no such codec."""
+    """Returns the codec with a name, or the given codec. Raises InvalidRequest for an unknown name."""
     if isinstance(codec, Codec):
         return codec
     name = codec.__name__ if isinstance(codec, ModuleType) else check_str("codec", codec)

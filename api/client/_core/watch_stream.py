@@ -1,4 +1,4 @@
-"""The watches of one client, which share one stream. No I/O: the connections pass its messages. Threads may share it.
+"""Multiplexes the watches of one client on one stream. It is thread-safe, and leaves the I/O to the connections.
 
 Each watch has the token of its last response. So the stream can end at any time, and continue at any node.
 """
@@ -18,7 +18,7 @@ from .calls import AttemptFailed, CallContext, Effect, Event, ReadCall
 from .retry_state import more_informative, without_doubt
 
 UNREAD_BYTES_MAX = MIB
-"""A watch with more leaves the stream, and returns when its changes are read. Each response counts at least 1 KiB."""
+"""The backlog above which a watch leaves the stream until its changes are read. A response counts at least 1 KiB."""
 
 CALL_S_MAX = 10.0
 """After this time a failure of the stream begins a new call, whose pauses are short again."""
@@ -26,12 +26,12 @@ CALL_S_MAX = 10.0
 
 @dataclass(slots=True, eq=False)
 class WatchState:
-    """One watch. `wake` is called when its reader should look at it again.
+    """The state of one watch, whose selection is in `request`. `wake` tells its reader to look at it again.
 
-    `request` has its selection. Its own last token is `own_token`, and `token` may be a later one of the whole stream.
-    Both are after the `unread` changes. `watch_id` is 0 while it is not on the stream. Without an answer on the present
-    stream it has `unanswered_since`, and perhaps the `failure` that is the reason. `error` has ended it.
-    `among` has it while it is on a stream, which may be that of another event loop or of the parent process.
+    `own_token` is from the watch's last response, and `token` may be a later one of the whole stream. Both are after
+    the `unread` changes. While the watch is on a stream, it has a `watch_id`, and `among` holds that stream's watches.
+    The stream may be that of another event loop or of the parent process. `unanswered_since` is set until the present
+    stream answers, and `failure` may say why it has not. `error` has ended the watch.
     """
 
     request: WatchRequest
@@ -109,7 +109,7 @@ class WatchMultiplexer:
             return self._is_running
 
     def connect(self, send: Callable[[WatchRequest], None]) -> None:
-        """A stream is open. `send` must not block."""
+        """Sends all watches on a newly opened stream. `send` must not block."""
         with self._lock:
             self._remove_closed()
             self._send = send
@@ -117,7 +117,7 @@ class WatchMultiplexer:
                 self._request(watch)
 
     def accept(self, response: WatchResponse) -> bool:
-        """Returns whether the stream is still needed. If not, it must be ended."""
+        """Handles a response, and returns whether the stream is still needed. If not, the caller must end it."""
         with self._lock:
             if response.HasField("progress"):
                 self._remove_closed()
@@ -132,7 +132,7 @@ class WatchMultiplexer:
             return bool(self._watches)
 
     def interrupt(self, failure: RingholdError, now: float) -> None:
-        """The stream has failed, or could not be opened."""
+        """Records that the stream has failed, or could not be opened."""
         with self._lock:
             self._send = None
             for watch in self._watches.values():
@@ -142,7 +142,7 @@ class WatchMultiplexer:
                     watch.wake()
 
     def end_all(self, error: Exception) -> None:
-        """No other stream would help."""
+        """Ends all watches with an error that another stream would not avoid."""
         with self._lock:
             self._send = None
             for watch in list(self._watches.values()):
@@ -172,7 +172,7 @@ class WatchMultiplexer:
             self._send(request)
 
     def _remove(self, watch: WatchState) -> None:
-        """Responses that are under way are ignored, because the id is not used again."""
+        """Takes a watch off the stream. Responses in flight are ignored, because its id is not used again."""
         if self._send is not None:
             self._send(WatchRequest(watch_id=watch.watch_id, cancel=True))
         del self._watches[watch.watch_id]

@@ -1,6 +1,8 @@
 """Limits the calls that a client has in flight, so that an excess waits where refusing it wastes nothing (P13). No I/O.
 
-The limit follows the latency, as the window of TCP Vegas does. See docs/internals/network.md.
+A *window* is an adaptive concurrency limit with a queue. The limit follows the latency, as in TCP Vegas: it grows while
+calls are about as fast as *at rest* (without load), and shrinks when they are delayed. Each kind of call (*lane*) has
+its own windows. See docs/internals/network.md.
 
 A window has no lock, which a signal handler or a fork could find taken. Each change of a collection is one step, and
 nothing iterates over one. A race between threads can only let one more call run, or lose a sample.
@@ -16,47 +18,48 @@ if TYPE_CHECKING:
     from ..._internal.wire.coalescing import CoalescingState
 
 LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (8, 32)}
-"""The lowest and the initial limit. A query asks all leaders, a lookup one. Writes need company to share a sync."""
+"""The lowest and the initial limit. A query asks all leaders, a lookup one. Concurrent writes share a disk sync."""
 
 DELAY_S_MAX = 0.25
-"""The window shrinks if calls take this much, and half of their latency at rest, longer than at rest. It must be below
-the delay at which nodes refuse. Lower: nodes run out of work."""
+"""The delay, beyond 1.5 times the latency at rest, at which the window shrinks.
+
+It must be below the delay at which nodes refuse calls. With a lower value, nodes run out of work.
+"""
 GROWING_SHARE = 0.5
 DOUBLING_SHARE = 0.2
-"""Below these shares of that delay, a full window grows by SLOW_GROWTH in each round trip, or doubles."""
+"""Below these fractions of the allowed delay, a full window grows by SLOW_GROWTH per round trip, or doubles."""
 SLOW_GROWTH = 0.2
 SHRINK_MIN = 0.8
 SHRINK_MAX = 0.3
 PLACES_PER_REFUSAL = 2
 ROUND_CALLS_MAX = 16
-"""The median of so many calls decides, so that some which wait for a lock or a leader don't throttle the others."""
+"""The most calls in a round. Their median decides, so a few that wait for a lock or a leader throttle no others."""
 
 INTERVAL_S = 0.5
 REFUSAL_MEMORY_S = 2.0
-"""For so long after a refusal by a node, calls that don't end are taken for overload."""
+"""How long after a node's refusal stalled calls are taken as a sign of overload."""
 OPENING_FACTOR = 1.2
 RATE_SMOOTHING = 0.5
 
 PATIENCE_SHARE = 0.5
-"""A call that has waited for this share of its timeout ends its wait. So no call depends on the end of another."""
+"""The fraction of its timeout after which a call stops waiting, so that no call depends on the end of another."""
 LAST_PATIENCE_SHARE = 0.85
-"""The same under overload. It could only fail then, so it waits for as long as a place is of use."""
+"""That fraction under overload. The call would then be refused, so it waits for as long as admission is of use."""
 FLOOD_CALLS = 128
-"""So many waiting calls would overload nodes whose latency is raised already. That these refuse none is the window's
-doing."""
+"""The number of waiting calls that would overload nodes which are already slow, and spared only by the window."""
 LATENCIES_LEFT_MIN = 3
-"""A wait leaves a call so many times the latency at rest, because page shares get a third of its time."""
+"""The time that a wait leaves to a call, in latencies at rest. Partial results get only a third of that time."""
 RISES_MAX = 3
 HOPELESS_SHARE = 0.4
 SHEDDING_SHARE = 0.1
 """If the number of calls has reached a new height in RISES_MAX intervals, and the last would wait for HOPELESS_SHARE
 of the timeout, the load can't be waited out as a burst can. Calls that would wait for SHEDDING_SHARE then fail."""
 SHEDDING_S = 10.0
-"""Then the load must prove again that it grows. Lower: under a lasting overload more calls wait before they fail."""
+"""How long load is shed before it must be seen to grow again. Lower: more calls wait before they fail."""
 
 
 class Place:
-    """That of one call. `wake` is called when it has begun or is refused."""
+    """One call's place in a window. `wake` is called when the call is admitted or refused."""
 
     began_at: float | None = None
     is_refused = False
@@ -68,7 +71,7 @@ class Place:
 
 
 class Window:
-    """The calls of one lane and `Call.company`. Each place must `leave`, whatever has become of it."""
+    """The running and waiting calls of one lane and `Call.company`. Each place must `leave`, whatever its outcome."""
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.limit = float(initial)
@@ -80,7 +83,7 @@ class Window:
         self._latencies: list[float] = []
         self._shrunk_at = -inf
         self._moved_at = 0.0
-        """When a call has last begun, or the limit has grown because none has."""
+        """When a call was last admitted, or the limit last grew because none was."""
         self._stall_step = 1
         self._refused_at = self._delayed_at = self._sheds_until = -inf
         self._failures = 0
@@ -96,7 +99,7 @@ class Window:
         return True
 
     def queue(self, place: Place, now: float, failures: int) -> None:
-        """`failures` counts the attempts of the client that have failed, but not as OVERLOADED."""
+        """Queues a call, or refuses it while shedding load. `failures` is the client's `RetryBudget.failures`."""
         if not self.waiting and not self._is_shedding:
             self._forget_queue(now)
         elif self._is_shedding and now >= self._sheds_until:
@@ -116,7 +119,7 @@ class Window:
         self.advance(now)
 
     def advance(self, now: float) -> None:
-        """Begins the calls for which there is room. Those that wait must call it in each INTERVAL_S."""
+        """Admits the calls for which there is room. Waiting calls must call this once per INTERVAL_S."""
         is_stalled = now - self._moved_at >= (2 if self._is_shedding else 1) * INTERVAL_S
         if is_stalled and self.waiting and len(self.running) >= self.limit and not self._do_nodes_refuse(now):
             # Overloaded nodes answer or refuse. These calls wait for something else, which the next may not need.
@@ -131,12 +134,12 @@ class Window:
             place.wake()
 
     def record_refusal(self, now: float) -> None:
-        """A node has refused an attempt. That shows an overload earlier than the latency of its call does."""
+        """Shrinks the limit after a node has refused an attempt, which shows an overload sooner than the latency."""
         self._refused_at = now
         self.limit = max(self._lowest, min(self.limit, len(self.running)) - PLACES_PER_REFUSAL)
 
     def record_wakeup(self, due_at: float, now: float) -> None:
-        """If it is late, this process is starved. That is then why no call ends, and more calls would not help."""
+        """Notes a late timer. It shows that this process is starved, so that admitting more calls would not help."""
         if now - due_at > DELAY_S_MAX:
             self._moved_at = self._delayed_at = now
 
@@ -148,7 +151,7 @@ class Window:
         return min(PATIENCE_SHARE * place.timeout_s, place.timeout_s - needed_s)
 
     def stop_waiting(self, place: Place, now: float) -> None:
-        """The call has lost its patience. It runs beside the window, unless that would add to an overload."""
+        """Ends a wait that has taken too long. The call runs outside the window, unless that adds to an overload."""
         place.is_refused = self._is_shedding or self._is_overloaded(now)
         self.waiting.pop(place, None)
 
@@ -193,7 +196,7 @@ class Window:
         if median_s <= slow_s:
             self._rest_s = min(self._rest_s, median_s)
             if not self.waiting and self.limit > max(self._initial, 2 * used):
-                self.limit -= 1  # room that is not used is not proven
+                self.limit -= 1  # an unused limit has not been shown to be safe
         elif self.limit <= self._lowest and not self._do_nodes_refuse(now):
             # This client is not the cause: the nodes are distant, or the calls are large.
             self._rest_s += (median_s - self._rest_s) / 4
@@ -221,7 +224,7 @@ class Window:
             self._is_shedding, self._sheds_until = True, now + SHEDDING_S
 
     def _shorten_queue(self) -> None:
-        """Bit by bit: thousands of threads that woke at once would keep the interpreter from those with an answer."""
+        """Refuses at most one waiting call. Thousands of threads waking at once would starve those with an answer."""
         room = 2 * SHEDDING_SHARE * self._timeout_s_max * self._rate
         if len(self.waiting) > room + 1 and (place := self._take()) is not None:
             place.is_refused = True
@@ -239,14 +242,14 @@ class Window:
 
 
 class Traffic:
-    """The calls of a client that can wake each other: those of one event loop, or of the threads of one process."""
+    """The windows of the calls that can wake each other: those of one event loop, or of the threads of one process."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self.now = now
         self.refusing = threading.Lock()
-        """Threads whose calls were not sent pass it one by one. None waits for it without a timeout."""
+        """Lets threads with refused calls proceed one at a time. It is always acquired with a timeout."""
         self.shapes: dict[Hashable, CoalescingState] = {}
-        """Of the equalities that may be joined."""
+        """The coalescing state of equality lookups, by their shape."""
         self._windows: dict[tuple[str, str], Window] = {}
 
     def window(self, lane: str, company: str) -> Window:

@@ -140,7 +140,7 @@ def first_record(response: Any) -> tuple[Record | None, list[str]]:
 def resolve_request(
     error: InDoubt | None, request_id: bytes | None, anchor: int | None, key: Text | None
 ) -> kv_pb2.ResolveRequest:
-    """Arguments override the fields of the error. Raises InvalidRequest if one of the three is missing."""
+    """Builds a Resolve request from an InDoubt, whose fields the arguments override. Raises InvalidRequest."""
     if not isinstance(error, InDoubt | None):
         raise wrong_type("error", "an InDoubt", error)
     request = kv_pb2.ResolveRequest(
@@ -159,7 +159,7 @@ def resolve_request(
 
 
 def change_request(operations: Iterable[ClusterOperation], dry_run: bool) -> cluster_pb2.ChangeRequest:
-    """Raises InvalidRequest if an operation is invalid, or if two operations contradict each other."""
+    """Builds the request of `Admin.change`. Raises InvalidRequest for invalid or contradictory operations."""
     request = cluster_pb2.ChangeRequest(
         operations=map(operation_of, operations), dry_run=check_bool("dry_run", dry_run)
     )
@@ -272,7 +272,7 @@ class CheckedTuple(tuple[Any, ...]):
 def with_filter(request: Filtered, given: Filter | None) -> Filtered:
     """Adds a filter to a request whose match is complete. Raises InvalidRequest, as the node would."""
     if given is not None:
-        from ..._internal.filters.parsing import filter_text, parse_filter  # a program without filters starts faster
+        from ..._internal.filters.parsing import filter_text, parse_filter  # imported late, for a faster start
         from ..._internal.wire.filtered import set_filter
 
         if not (parsed := parse_filter(filter_text(given))).is_empty:
@@ -374,7 +374,7 @@ def select_range(
 def delete_range_request(
     prefix: Text | None, start: Text | None, end: Text | None, dry_run: bool
 ) -> kv_pb2.DeleteRangeRequest:
-    """Raises InvalidRequest without a selection, so that no forgotten argument deletes everything."""
+    """Builds the request of `delete_range`. It needs a selection, so that no forgotten argument deletes everything."""
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
     if (prefix is None) == (start is None and end is None):
         raise InvalidRequest(
@@ -387,7 +387,7 @@ def delete_range_request(
 def watch_request(
     key: Text | None, prefix: Text | None, index: tuple[str, IndexValue | CompoundValue] | None, with_previous: bool
 ) -> kv_pb2.WatchRequest:
-    """Without a key, a prefix and an index entry, it selects all records."""
+    """Builds the request of a watch. Without a key, a prefix or an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
         raise InvalidRequest(Reason.QUERY_INVALID, "a watch takes only one of: a key; prefix=; index=")
     request = kv_pb2.WatchRequest(with_previous=check_bool("with_previous", with_previous))
@@ -406,7 +406,7 @@ def watch_request(
 
 
 def change_of(change: kv_pb2.Change) -> Change:
-    """Raises Unsupported if this version does not know the kind."""
+    """Converts a change of a watch. Raises Unsupported if this version does not know its kind."""
     if change.kind not in CHANGE_KINDS:
         raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know changes of kind {change.kind}")
     record, previous = optional_record(change.record), optional_record(change.previous)
@@ -470,7 +470,7 @@ def record_of(key: bytes, answer: kv_pb2.GetResponse) -> Record:
 
 
 def resolution_of(answer: kv_pb2.ResolveResponse) -> Resolution:
-    """Raises Unsupported if this version does not know the outcome."""
+    """Converts the response to Resolve. Raises Unsupported if this version does not know the outcome."""
     if answer.outcome not in OUTCOMES:
         raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know the outcome {answer.outcome}")
     succeeded = answer.succeeded if answer.HasField("succeeded") else None
@@ -500,7 +500,7 @@ def items_of(query: PageRequest, page: Any) -> list[Any]:
 
 
 def found_record(found: kv_pb2.Record, stale: bool, behind_ms: int | None) -> Record:
-    """A record in a page."""
+    """Converts a record in a page."""
     indexes, ttl_s = indexes_of(found.indexes), found.ttl_ms / 1000 or None
     return Record(found.key, found.value, found.version, found.create_version, indexes, stale, behind_ms, ttl_s)
 
@@ -564,7 +564,7 @@ NESTED: Mapping[str, type[Any]] = {
         WaitingTransactions,
     )
 }
-"""The dataclasses of messages that others contain. They have the same names."""
+"""The dataclasses of nested messages, by the name that they share with their message."""
 
 
 def topology_of(answer: cluster_pb2.TopologyResponse) -> ClusterTopology:
@@ -588,12 +588,12 @@ def explanation_of(key: bytes, answer: cluster_pb2.ExplainResponse) -> Explanati
 
 
 def missing_partitions_of(page: Message) -> Sequence[int]:
-    """A `query` has none. `getattr` with a default is slow, because protobuf raises an exception for it."""
+    """The partitions that a partial page lacks. `getattr` with a default would be slow, because protobuf raises."""
     return page.missing_partitions if isinstance(page, (kv_pb2.GetByIndexResponse, kv_pb2.ScanResponse)) else ()
 
 
 def copy_message(message: AnyMessage) -> AnyMessage:
-    """Faster than `copy.copy`, which serializes and parses the message."""
+    """Copies a message faster than `copy.copy`, which serializes and parses it."""
     copied = type(message)()
     copied.CopyFrom(message)
     return copied

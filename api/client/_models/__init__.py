@@ -1,4 +1,9 @@
-"""Collections of a program's classes, without I/O. See docs/internals/query-execution.md.
+"""The logic of collections, which store an application's model classes as JSON records. No I/O.
+
+A model *shows* a value in a loaded object, which may differ from what is *stored*, for example because of a default, an
+alias or a validator. Filters mean what is shown, but the nodes see only what is stored. So the client *widens* a filter
+with *doubts*, which match the records that the nodes may misread, and tests the loaded objects itself. See
+docs/internals/query-execution.md.
 
 A client that has widened conditions lists the indexes once a minute, and after INDEX_NEEDED, to learn of indexes that
 the model does not declare. To find the stored form of an equality's operand, it runs the field's serializer in an

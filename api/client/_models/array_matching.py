@@ -1,4 +1,4 @@
-"""Finds the elements of one JSON array in another, so that a rewrite can keep each element as it is stored.
+"""Matches the elements of two versions of a JSON array, so that a rewrite can keep each element as it is stored.
 
 A model may skip, convert and reorder elements when it loads an array, and the application then edits the result.
 All values here are parsed JSON with Raw numbers.
@@ -182,7 +182,7 @@ def _leaves(element: Any, path: tuple[str, ...] = ()) -> Iterator[Hashable]:
 
 
 def agrees(stored: Any, loaded: Any) -> bool:
-    """Whether two elements are equal in all that both have."""
+    """Whether two elements agree in all members and positions that both have."""
     if isinstance(stored, dict) and isinstance(loaded, dict):
         return all(agrees(stored[name], each) for name, each in loaded.items() if name in stored)
     if isinstance(stored, list) and isinstance(loaded, list):

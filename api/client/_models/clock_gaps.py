@@ -1,4 +1,4 @@
-"""Times without an offset around the hour that the clocks of their zone skip. See docs/internals/query-execution.md.
+"""Handles naive times near a *gap*: the hour that clocks skip when daylight saving time begins.
 
 Python compares them as a clock shows them. The nodes compare moments, and take a skipped 02:30 for 03:30.
 
@@ -20,14 +20,14 @@ from ..._internal.program_warnings import warn_program
 DAYS_CACHED_MAX = 4_096
 
 _NEAR = timedelta(days=3)
-"""Some zones have skipped a whole day."""
+"""How far around a day a gap is searched. Some zones have skipped a whole day."""
 _SECOND = timedelta(seconds=1)
 _ASSUMED = "assumed"
-"""The name of an offset that the program has not given."""
+"""The name of an offset that the application has not given."""
 
 
 class Gap(NamedTuple):
-    """The times of a clock with start <= time < end."""
+    """The wall-clock times start <= time < end that a zone skips."""
 
     start: datetime
     end: datetime
@@ -37,11 +37,11 @@ class Gap(NamedTuple):
 
     @property
     def doubled(self) -> "Gap":
-        """With the times that the nodes take the skipped ones for."""
+        """The gap plus the equally long interval after it, to which the nodes shift the skipped times."""
         return Gap(self.start, self.end + (self.end - self.start))
 
     def stored_texts(self) -> list[dict[str, Any]]:
-        """Operators of which one holds for each stored time in it that has no offset."""
+        """Filter operators of which one matches each stored naive time in this interval."""
         has_offset = {"$gte": {"$date": "0001-01-03T00:00:00Z"}}
         spellings = [[each.isoformat(separator).removesuffix(":00") for each in self] for separator in "T "]
         return [{"$gte": start, "$lt": end, "$not": has_offset} for start, end in spellings]
@@ -52,7 +52,7 @@ def has_gaps(zone: TimeZone | None) -> bool:
 
 
 def gap_at(zone: TimeZone | None, shown: date | None) -> Gap | None:
-    """The gap because of which the nodes may misjudge a stored time against this time of a clock, or this day.
+    """The gap that can make the nodes compare a stored time wrongly with this wall-clock time or day, if any.
 
     >>> berlin = TimeZone.parse("CET-1CEST,M3.5.0,M10.5.0/3")
     >>> [hour for hour in range(24) if gap_at(berlin, datetime(2026, 3, 29, hour))]
@@ -81,7 +81,7 @@ def _gap_near(zone: TimeZone, day: int) -> Gap | None:
 
 
 def in_zone(given: str | datetime, zone: TimeZone) -> datetime:
-    """The moment for the nodes, from which `clock_time` recovers what was given. Raises InvalidRequest."""
+    """Adds the zone's offset to a naive time, such that `clock_time` can recover it. Raises InvalidRequest."""
     if isinstance(given, str):
         convert_text(given, Conversion.DATETIME, zone)  # it takes fewer forms than Python
         given = datetime.fromisoformat(given)
@@ -91,14 +91,14 @@ def in_zone(given: str | datetime, zone: TimeZone) -> datetime:
 
 
 def clock_time(value: object) -> date | None:
-    """A day, or a time that was given without an offset. None for all other values."""
+    """Returns a date, or the wall-clock time of a datetime that was given without an offset. Otherwise None."""
     if isinstance(value, datetime):
         return value.replace(tzinfo=None) if value.utcoffset() is None or value.tzname() == _ASSUMED else None
     return value if isinstance(value, date) else None
 
 
 def has_nanoseconds(value: object) -> bool:
-    """A time of pandas can, and the nodes cut them off."""
+    """Whether a time has nanoseconds, as those of pandas can. The nodes cut them off."""
     return bool(getattr(value, "nanosecond", 0))
 
 

@@ -38,11 +38,11 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 GAPS_PER_FILTER = 8
 
 ORDERED = (str, *NUMBERS, date, UUID, Enum)
-"""The types whose stored values have the order that a program expects. The text of a timedelta, for one, has not."""
+"""The types whose stored values sort like the values themselves. The string of a timedelta, for example, does not."""
 
 
 def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, Load]:
-    """The `Resolve` of a collection. Raises ModelMismatch and InvalidRequest."""
+    """Returns an aggregate's field and the loader of its results. Raises ModelMismatch and InvalidRequest."""
     if (found := _WRITTEN.fullmatch(written)) is None:
         remedy = f"name only its path, and optionally :caseless, :zone= or one of :{', :'.join(Period)}"
         raise ModelMismatch(f"the model {model.__name__} decides how the field {written!r} is read: {remedy}", written)
@@ -75,9 +75,9 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
 
 
 class ModelAggregation:
-    """An aggregate in two forms: `stored` for the nodes, and `loaded` for what `document` makes of each object.
+    """An aggregate in two forms: `stored` for the nodes, and `loaded` for the client to run on each `document`.
 
-    `doubts` are those of `FieldDescriptor`, for each field. Raises ModelMismatch and InvalidRequest.
+    `doubts` has the `FieldDescriptor.doubts` of each field. Raises ModelMismatch and InvalidRequest.
     """
 
     def __init__(self, *, model: type, measures: Measures, group_by: str | Sequence[str], skip_invalid: bool) -> None:
@@ -124,9 +124,10 @@ class ModelAggregation:
                 yield field, [doubt for each in texts for doubt in field.with_value(each)]
 
     def document(self, record: Record) -> bytes:
-        """For a record that does not fit and may be skipped it is no object, which the accumulation counts.
+        """The JSON of the aggregated fields of a record, as the model shows them.
 
-        Otherwise such a record raises the error that the nodes have for a value which they can't use.
+        A record that does not fit the model gives null with `skip_invalid`, which is counted as skipped. Otherwise it
+        raises the same error as the nodes do for an unusable value.
         """
         if not self.fields:
             return b"{}"
@@ -140,7 +141,7 @@ class ModelAggregation:
         return _encode({name: self._shown_json(value, field) for name, field in self.fields.items()})
 
     def _shown_json(self, value: Any, field: FieldDescriptor) -> Any:
-        """An untyped path may lead through an array, and then has an array of values, as for the nodes."""
+        """The JSON of one field. An untyped path through an array gives an array of values, as on the nodes."""
         shown = [field.localized(each) if field in self._localized else each for each in shown_at(value, field.names)]
         return as_json(shown[0] if len(shown) == 1 else shown, field.within)
 
@@ -170,7 +171,7 @@ def may_be_number(kind: Any) -> bool:
 
 
 def loader_of(operator: str, field: FieldDescriptor) -> Load:
-    """A sum of floats is exact until here, and is rounded once."""
+    """Returns the function that gives a result the field's type. A sum of floats is exact until it rounds it."""
     kinds = [plain for kind in field.kinds for plain in literal_types(kind)]
     is_naive = kinds == [datetime] and field.order_conversion is None
     if is_naive or (len(kinds) == 1 and is_opaque(kinds[0])):
@@ -187,24 +188,24 @@ def loader_of(operator: str, field: FieldDescriptor) -> Load:
 
 
 def with_floats(value: Any) -> Any:
-    """Without a type that says otherwise, a fraction loads as a float."""
+    """Converts a Decimal to a float, which is how a fraction loads if no type says otherwise."""
     return float(value) if isinstance(value, Decimal) else value
 
 
 def has_equal_groups(result: Aggregate) -> bool:
-    """Several stored numbers can load as one float, and the nodes keep them apart."""
+    """Whether two groups have equal float keys. The nodes keep apart stored numbers that load as one float."""
     groups = map(result.by, report_of(result).group_by)
     return any(type(one.key) is float and one.key == other.key for each in groups for one, other in pairwise(each))
 
 
 def as_number(kind: type, value: Any) -> Any:
-    """A value of records that don't fit the model stays as it is: `int` would drop its fraction."""
+    """Converts a number to `kind`. A value that doesn't fit the model stays as it is: `int` would drop its fraction."""
     is_number = isinstance(value, int | Decimal) and not isinstance(value, bool)
     return kind(value) if is_number and (kind is not int or value == int(value)) else value
 
 
 def as_member(enums: Sequence[type[Enum]], value: Any) -> Any:
-    """A value that no member has, as one of another version of the model, stays as it is."""
+    """Converts a value to an enum member. An unknown value, as from another version of the model, stays as it is."""
     for kind in enums:
         with suppress(ValueError):
             return kind(float(value) if isinstance(value, Decimal) else value)

@@ -1,7 +1,7 @@
 """Finds the records that a model can't load, and those that its indexes miss. See docs/guide/schema-migrations.md.
 
-An index has what is stored, and `get` shows what the model makes of that. No list says where the two differ: the
-values of the loaded object are looked up among the entries that the cluster derives from the record.
+An index holds what is stored, whereas `get` returns what the model makes of it. Instead of listing where the two can
+differ, a check looks up the values of the loaded object among the index entries that the record yields.
 """
 
 from collections import Counter
@@ -62,9 +62,9 @@ class RecordProblem:
 class RecordChecker:
     """Checks records against the `keys` of a collection, its model and its `indexes`.
 
-    An index has the definition that is `existing` in the cluster, or else that of the model. In an `undeclared`
-    index, only the filter and the fields that the nodes may misread are checked: otherwise it serves no query that it
-    would falsify.
+    Each index is checked with its `existing` definition in the cluster, or else with that of the model. For an index
+    that the model leaves `undeclared`, only its filter and the fields that the nodes may misread are checked, because
+    only these can falsify a query that it serves.
     """
 
     def __init__(
@@ -92,14 +92,14 @@ class RecordChecker:
         }
 
     def problems(self, record: Record) -> list[RecordProblem]:
-        """At most one for each index."""
+        """Returns the problems of a record, at most one for each index."""
         key = record.key.removeprefix(self._keys.prefix)
         try:
             self._keys.own(record.key)
             value = self._keys.loaded(record.key, record.value)
         except ModelMismatch as error:
             return [RecordProblem(key, error.field, str(error))]
-        except Exception as error:  # a validator of the program can fail in any way on a record that it does not expect
+        except Exception as error:  # the application's validators can fail in any way on an unexpected record
             message = f"{self._keys.model.__name__} raises {error!r} for {format_key(record.key)}"
             return [RecordProblem(key, "", message)]
         if outdated := {it.index: it.path for it in outdated_computed(self._keys.model, record.value, value)}:
@@ -171,7 +171,7 @@ class MissedRecords:
 
 
 class SelectedEntries:
-    """The fields by which a call has selected records in some indexes, and the filters of those indexes."""
+    """Rechecks records that a call has selected through indexes, against the selected fields and the index filters."""
 
     def __init__(self, model: type, selections: Sequence[tuple[ModelIndex, object]]) -> None:
         self._model = model
@@ -189,7 +189,7 @@ class SelectedEntries:
         )
 
     def is_to_be_deleted(self, wanted: ModelFilter, found: Record, present: Record) -> bool:
-        """A record that does not load is judged as it is stored. If the filter has doubts about it, it raises."""
+        """Whether the `present` record still matches. One that can't load is judged as stored, or raises in doubt."""
         if not wanted.matches(present):
             return False
         try:
@@ -225,7 +225,7 @@ def left_out(index: str, key: bytes, record: Record) -> RecordProblem:
 
 
 def misplacement(keys: ShardedKeys, record: Record) -> str | None:
-    """Why a record is known not to be in its shard. One that has a shard and does not load may well be."""
+    """Explains why a record is outside its shard, or returns None, as for a tagged record that doesn't load."""
     remedy = f"check() lists such records, and {MOVE} moves them"
     if not keys.has_shard(record.key):
         return f"{format_key(record.key)} was stored without {keys.shard_key.label}: {remedy}"
@@ -236,7 +236,7 @@ def misplacement(keys: ShardedKeys, record: Record) -> str | None:
 
 
 def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelIndexField, value: Any, text: bytes) -> str:
-    """It tries the remedies: the model's own definition, and what the model writes."""
+    """Explains why an index misses a record, by trying the model's own definition and a rewrite of the record."""
     migrated = written_json(value) if has_json_form(value) else text
     if missed_field(index, index.definition, value, text) is field:
         return WRITTEN_OTHERWISE if missed_field(index, index.definition, value, migrated) is field else OUTDATED
@@ -246,7 +246,7 @@ def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelInde
 
 
 def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, text: bytes) -> ModelIndexField | None:
-    """The first field for which the JSON `text` gives a definition no entry with a value that the object has."""
+    """The first field for which the stored `text` yields no index entry with a value that the object has."""
     for place, field in enumerate(index.fields.values()):
         shown = shown_values(field, value)
         if place == 0 and not shown:  # an index has no entries for None
@@ -262,7 +262,7 @@ def has_skipped_time(field: ModelIndexField, value: Any) -> bool:
 
 
 def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
-    """For each value by which a query should find an object, the encoded values that this query selects."""
+    """Returns, for each value of the field in an object, the encoded index values that a query for it selects."""
     found = []
     for each in values_at(value, field.names):
         with suppress(ModelMismatch, InvalidRequest, TypeError):  # a query for it raises this, and so misses nothing

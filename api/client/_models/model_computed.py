@@ -1,7 +1,7 @@
-"""The computed fields of pydantic that are stored, because an index needs them. See docs/guide/models.md.
+"""The computed fields of pydantic models that are stored because an index needs them. See docs/guide/models.md.
 
-They are derived data: the model never reads them, and each write of a record computes them anew. Other computed fields
-are not stored, so they may read a clock, and cost a write nothing. Functions raise ModelMismatch.
+They are derived data: the model never reads them, and each write of a record recomputes them. Other computed fields are
+not stored, so they may read a clock, and cost a write nothing. Functions raise ModelMismatch.
 """
 
 import json
@@ -50,11 +50,11 @@ class StoredComputed:
         return path_text(self.names)
 
     def may_depend_on(self, steps: Sequence[ModelField]) -> bool:
-        """Its code can read all that its own object has."""
+        """Whether the field may depend on a path. Its code can read everything in the object that owns it."""
         return all(parent.name == step.name for parent, step in zip(self.parents, steps, strict=False))
 
     def hidden_in(self, text: bytes) -> bytes:
-        """A record without the field, if its model would refuse or keep that. Raises ValueError and RecursionError."""
+        """Removes the field from a record if the model forbids or keeps extras. Raises ValueError, RecursionError."""
         if self.field.owner.model_config.get("extra") in (None, "ignore"):
             return text
         document = parsed(text)
@@ -63,7 +63,7 @@ class StoredComputed:
         return msgspec.json.encode(document)
 
     def stored_in(self, document: Any) -> list[Any]:
-        """The order of a set differs between processes, and an index has the elements of an array in its own."""
+        """The field's values in a document. Arrays are sorted, because the order of a set differs between processes."""
         found = [each.get(self.field.stored_name, ...) for each in self._objects_in(document)]
         return [sorted(map(msgspec.json.encode, each)) if isinstance(each, list) else each for each in found]
 
@@ -71,7 +71,7 @@ class StoredComputed:
         return _objects_at(document, [each for each in self.parents if each.stored_name])
 
     def add_to(self, document: Any, value: Any) -> None:
-        """`value` is what the document loads as. Raises ValueError, and what the code of the field raises."""
+        """Computes the field from `value`, the loaded document, and stores it. Raises ValueError or its own errors."""
         for place, owner in _places(document, value, self.parents):
             text = self.field.owner.__pydantic_serializer__.to_json(
                 owner, include={self.field.name}, by_alias=True, warnings=False
@@ -94,7 +94,7 @@ def stored_computed(model: type) -> tuple[StoredComputed, ...]:
 
 
 def declared_computed(model: type) -> tuple[StoredComputed, ...]:
-    """Those in the fields and the filters of `__indexes__`. Other mistakes there are reported by the collection."""
+    """Finds the computed fields in the fields and filters of `__indexes__`. The collection reports other mistakes."""
     found: dict[tuple[str, ...], StoredComputed] = {}
     declared = getattr(model, "__indexes__", ())
     for index in declared if isinstance(declared, tuple | list) else ():
@@ -111,7 +111,7 @@ def declared_computed(model: type) -> tuple[StoredComputed, ...]:
 
 @lru_cache(MODELS_CACHED_MAX)
 def indexes_with_computed(model: type) -> frozenset[str]:
-    """The names of those that have such a field, also in their filter."""
+    """The names of the indexes that have a computed field in their fields or their filter."""
     declared = getattr(model, "__indexes__", ())
     return frozenset(it.name for it in declared if any(_way_to_computed(model, names) for names in _paths_of(it)))
 
@@ -179,7 +179,7 @@ def _objects_at(document: Any, steps: Sequence[ModelField]) -> Iterator[dict[str
 
 
 def _places(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[tuple[dict[str, Any], Any]]:
-    """The objects at the end of the steps, each with its part of what the model has written. Raises ValueError."""
+    """Yields each object at the end of the steps as a pair of its JSON and its loaded form. Raises ValueError."""
     if value is None or value is msgspec.UNSET:
         return
     if is_root_model(type(value)):

@@ -1,7 +1,7 @@
-"""Tests a filter on loaded objects. That is what a filter of a collection means (P21), and the nodes only save work.
+"""Tests a filter on loaded objects. This defines what a collection's filter means (P21); the nodes only save work.
 
-Functions raise ModelMismatch, and InvalidRequest for a filter that is none. A test raises ModelMismatch where Python
-could not compare two values.
+Functions raise ModelMismatch, and InvalidRequest for an invalid filter. A test raises ModelMismatch where Python could
+not compare two values.
 """
 
 import operator
@@ -104,7 +104,7 @@ def tests_the_element(given: Mapping[str, Any]) -> bool:
 
 
 class Outline:
-    """Replaces each operand by its place in `operands`, so that the nodes' parser reads a filter with any objects."""
+    """Replaces each operand of a filter by its position in `operands`, so that the JSON parser accepts any objects."""
 
     def __init__(self) -> None:
         self.operands: list[Any] = []
@@ -151,12 +151,12 @@ class Outline:
 
 
 def plain_argument(given: Any) -> Any:
-    """That of an operator in PLAIN."""
+    """The argument of an operator in PLAIN as JSON, which has lists instead of tuples."""
     return list(given) if isinstance(given, tuple) else given
 
 
 class ObjectTests:
-    """Makes tests of the objects of a model. `uses` has each field that they read, with each of its operands."""
+    """Compiles filters into tests of a model's objects. `uses` has each field that they read, with each operand."""
 
     def __init__(self, model: type) -> None:
         self._model = model
@@ -164,13 +164,13 @@ class ObjectTests:
         self.uses: list[tuple[FieldDescriptor, Any]] = []
         self._further_doubts: list[list[Written] | None] = []
         self.has_python_pattern = False
-        """Whether the nodes may judge even a record that the model wrote otherwise than the tests."""
+        """Whether the nodes and the tests may disagree even on a record that the model wrote."""
         self._takes_stored_forms = True
         self.tested_for_none: list[FieldDescriptor] = []
         """The fields for which `$exists` is false although the model writes a null."""
 
     def doubts(self) -> list[list[Written] | None]:
-        """Those about each field and each operand of the tests so far. See `FieldDescriptor.doubts`."""
+        """The doubts about each field and each operand of the tests so far. See `FieldDescriptor.doubts`."""
         fields = dict.fromkeys(field for field, _ in self.uses)
         of_operands = [doubts_about(*each) for each in self.uses]
         return [*(each.doubts() for each in fields), *of_operands, *self._further_doubts]
@@ -230,7 +230,7 @@ class ObjectTests:
     def _of_size(self, field: FieldDescriptor, elements: int) -> Test:
         if not field.may_be_array:
             raise field.error("is not a list, so it has no size")
-        if field.is_set:  # another program may have stored an element twice
+        if field.is_set:  # another application may have stored an element twice
             self._further_doubts.append(None)
         return lambda shown: isinstance(value := comparable(shown), ARRAYS) and len(value) == elements
 
@@ -319,7 +319,7 @@ def path_reader(model: type, path: Path) -> Callable[[Any], Iterator[Any]]:
 
 
 def comparable(value: Any) -> Any:
-    """An enum stands for its value, and a float for the digits that it is written with."""
+    """The value to compare: an enum's value, a root model's root, or the Decimal with a float's digits."""
     while type(value) not in SCALARS and is_root_model(type(value)):
         value = value.root
     if isinstance(value, Enum):
@@ -344,7 +344,7 @@ def as_json(value: Any, within: Any) -> Any:
 
 
 def _type_of(field: FieldDescriptor, shown: Any) -> str | None:
-    """Of the loaded value: a float is a double also if its record has a whole number."""
+    """The `$type` of a loaded value. A float is a double even if its record has a whole number."""
     value = comparable(shown)
     if shown is MISSING:
         return None
@@ -363,7 +363,7 @@ def _is_among(wanted: frozenset[Any], shown: Any) -> bool:
 
 
 def check_is_not_shown(field: FieldDescriptor, text: str, value: Any, written: bytes) -> None:
-    """If an object has the very text that was taken for a stored form, `$ne` would select what it is to spare."""
+    """Raises if an object shows the very string that was taken for a stored form, which `$ne` would wrongly select."""
     is_text = partial(_is_among, frozenset([text]))
     is_shown = any(_holds_for_it_or_an_element(is_text, each) for each in shown_at(value, field.names))
     if is_shown and not parse_filter(filter_text({field.stored: text})).matches(written):
@@ -371,7 +371,7 @@ def check_is_not_shown(field: FieldDescriptor, text: str, value: Any, written: b
 
 
 def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:
-    """Two times without an offset are compared as they are: in a zone, one that the clocks skip equals a later one."""
+    """Builds a comparison. Two naive times are compared as they are, because in a zone a skipped one equals a later."""
     test = _value_test(field, relation, meant)
     _, shown = on_the_clock(field, meant)
 
@@ -403,7 +403,7 @@ def _is_same_array(tests: Sequence[Test], value: Any) -> bool:
 
 
 def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -> bool:
-    """As for the nodes, a value of another type is neither equal nor ordered. But a bool may have the default 1."""
+    """Compares as the nodes do: another type is neither equal nor ordered. But a bool field may have the default 1."""
     if type(shown) is type(meant) is int and relation in ORDERS:
         return bool(ORDERS[relation](shown, meant))
     value = comparable(shown)
@@ -424,7 +424,7 @@ def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -
 
 
 def _of_unlike_times(field: FieldDescriptor, relation: str, value: datetime) -> bool:
-    """Python takes them for unequal. But an operand without a zone is mostly a mistake, and `$ne` would select all."""
+    """Handles a naive time against an aware one. A naive operand raises, since `$ne` would select all records."""
     if value.utcoffset() is not None:
         raise field.error("has a time with a zone, and is compared with one without a zone: give that one")
     if relation != Operator.EQUAL:
@@ -434,7 +434,7 @@ def _of_unlike_times(field: FieldDescriptor, relation: str, value: datetime) -> 
 
 
 def _notation_test(field: FieldDescriptor, relation: str, meant: Notation | Serialized) -> Test:
-    """With the comparison of the nodes."""
+    """Builds a test that compares JSON values exactly as the nodes do."""
     condition = ConditionParser().of_field((), {relation: meant.written})
     assert isinstance(condition, Compare | Prefix)
     operand = condition.operand

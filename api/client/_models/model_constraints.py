@@ -73,7 +73,7 @@ def _of_model(model: Any) -> set[Constraint]:
 
 
 def _of_nested_models(model: Any) -> Iterator[Constraint]:
-    """A nested model may also have its own collection, to which its key and its `__indexes__` apply."""
+    """Yields the constraints of nested models, except what their own collections could meet by key or `__indexes__`."""
     seen = {model}
     waiting = [(model, "")]
     for owner, prefix in waiting:
@@ -114,7 +114,7 @@ def _of_field(field: ModelField) -> Iterator[Constraint]:
 
 
 def _of_table(model: Any) -> Iterator[Constraint]:
-    """For SQLAlchemy and SQLModel. Without a table, the items of `__table_args__` only know the names of columns."""
+    """Yields the constraints of SQLAlchemy and SQLModel. Without a table, `__table_args__` has only column names."""
     table = getattr(model, "__table__", None)
     if table is not None and hasattr(model, "__sqlmodel_relationships__"):
         yield Constraint("field types and limits, which SQLModel does not validate with table=True (remove it)")
@@ -127,7 +127,7 @@ def _of_table(model: Any) -> Iterator[Constraint]:
 
 
 def _of_settings(model: Any) -> Iterator[Constraint]:
-    """For the inner classes of Django and Beanie, and a misspelled `__indexes__`."""
+    """Yields the constraints in the inner classes of Django and Beanie, and in a misspelled `__indexes__`."""
     for name in MISSPELLED_INDEXES:
         yield from (_of_index(each) for each in _listed(getattr_static(model, name, None)) if isinstance(each, Index))
     for name in ("Meta", "Settings"):
@@ -142,7 +142,7 @@ def _of_settings(model: Any) -> Iterator[Constraint]:
 
 
 def _of_index(index: Any) -> Constraint:
-    """Accepts a name, a list of names or pairs, PyMongo's `IndexModel`, or an object with `fields`."""
+    """Converts a name, a list of names or pairs, PyMongo's `IndexModel`, or an object with `fields`."""
     document = getattr(index, "document", {})
     is_unique = document.get("unique") or getattr(index, "unique", False)
     fields = document.get("key") or _listed(getattr(index, "fields", index))

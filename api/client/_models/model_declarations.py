@@ -12,7 +12,7 @@ from .models import ModelMismatch
 
 
 def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:
-    """By the names in `__indexes__`. Raises TypeError, ModelMismatch and InvalidRequest."""
+    """The indexes of a model, by their names in `__indexes__`. Raises TypeError, ModelMismatch and InvalidRequest."""
     declared = getattr(model, "__indexes__", ())
     if not isinstance(declared, tuple | list) or not all(isinstance(each, Index) for each in declared):
         raise TypeError(f'{model.__name__}.__indexes__ must be a tuple like (Index("by_city", "city"),)')
@@ -37,7 +37,7 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
 
 
 def filter_texts(model: type, index: Index) -> tuple[str, str]:
-    """The stored filter of an index, and the one that version 0.3.0 has declared. Its programs must still start."""
+    """The stored filter of an index, and the form that version 0.3.0 declared, whose applications must still start."""
     if index.filter is None:
         return "", ""
     earlier = earlier_filter(model, index.filter)

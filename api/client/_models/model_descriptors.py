@@ -1,7 +1,8 @@
-"""The one description of a model's field, for filters, orders, measures and edits (P21).
+"""Describes a model's field once, for filters, orders, measures and edits (P21).
 
-It says where a record has the field, and how far the nodes read there what the model shows. See
-docs/internals/query-execution.md. Methods raise ModelMismatch.
+A descriptor says where a record stores the field, and whether the nodes read there what the model *shows* in the loaded
+object. Its *doubts* are filters for the records in which the two may differ. A field is read or written *by code* if a
+validator or serializer is involved. Methods raise ModelMismatch. See docs/internals/query-execution.md.
 """
 
 import math
@@ -84,11 +85,11 @@ SAMPLES: dict[type, Sequence[Any]] = {
     timedelta: (timedelta(seconds=9), timedelta(seconds=58), timedelta(seconds=100), timedelta(days=2)),
     UUID: (UUID(int=9), UUID(int=2**64), UUID(int=2**127)),
 }
-"""Ascending values, on which an encoding shows whether it keeps their order."""
+"""Ascending values of each type, to test whether an encoding keeps their order."""
 
 
 class NotStored(ModelMismatch):
-    """No filter on stored records means the same. The loaded objects can still be tested."""
+    """Raised if no filter on stored records means the same. The client can still test the loaded objects."""
 
 
 class Default(Enum):
@@ -99,9 +100,9 @@ class Default(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One name of a path in a record. `names` have escapes, and the model reads the first of them that is there.
+    """One step of a path in a record. `names` are escaped, and the model reads the first of them that is present.
 
-    `default` is JSON. A record that has the object around the step also has its member `sibling`, if that is not empty.
+    `default` is JSON. `sibling`, if not empty, is a required field of the same object, which proves that it exists.
     """
 
     names: tuple[str, ...]
@@ -155,7 +156,7 @@ def descriptor_at(model: type, names: Path) -> "FieldDescriptor":
 
 
 def descriptor_of_stored(model: type, stored_names: Sequence[str]) -> "FieldDescriptor | None":
-    """That of the field which a record has under these names. None if the model has none."""
+    """The descriptor of the field that records store under these names. None if the model has no such field."""
     found = None
     for stored in stored_names:
         kinds, names, within = (found.kinds, found.names, found.within) if found else ([model], (), None)
@@ -170,7 +171,7 @@ def descriptor_of_stored(model: type, stored_names: Sequence[str]) -> "FieldDesc
 
 
 class FieldDescriptor:
-    """A path with the `names` of Python. A number after an array is a position. `steps` are the stored names.
+    """A field at the path `names` in Python, and at `steps` in a record. A number after an array is a position.
 
     `kinds` are the types of its values or elements. `within` is the innermost pydantic model on the path, or None.
     """
@@ -184,7 +185,7 @@ class FieldDescriptor:
         self._why_not_stored = ""
         self.is_read_by_code = False
         self._encoded: list[ModelField] = []
-        """If code writes a field of the path: the fields from its pydantic model on."""
+        """The fields of the path from its pydantic model on, if a serializer writes one of them."""
         named: list[str] = []
         choices: list[list[ModelField]] = []
         for name in names:
@@ -200,7 +201,7 @@ class FieldDescriptor:
         self._is_naive = any(getattr(each, "__name__", "") == "NaiveDatetime" for each in declared_kinds)
         self.kinds = [datetime if getattr(each, "__name__", "") == "NaiveDatetime" else each for each in declared_kinds]
         self.classes = {it if isinstance(it, type) else type(it) for kind in self.kinds for it in choices_of(kind)}
-        """Those of the values, also for an enum or a literal."""
+        """The classes of the values, also for an enum or a literal."""
         self.has_serializer = any(map(has_serializer, self._fields))
         if any(each.is_computed for each in self._fields):
             self._enter_computed(model, named)
@@ -229,14 +230,14 @@ class FieldDescriptor:
             self.steps.append(self._step(choices))
 
     def _enter_computed(self, model: type, named: Sequence[str]) -> None:
-        """Without an index it has no stored form, so an operand is never what a serializer writes."""
+        """Marks a computed field that no index needs as not stored. An operand is then never a serializer's output."""
         if not any(tuple(named[: len(each.names)]) == each.names for each in stored_computed(model)):
             self._why_not_stored = "is computed, and so is stored only if an index of the model has it"
             self.has_serializer = False
             self._encoded = []
 
     def _step(self, choices: Sequence[Sequence[ModelField]]) -> Step:
-        """As an index does, it follows only the names and defaults that are the same for each member of a union."""
+        """Builds the last step. Like an index, it uses only names and defaults that all members of a union share."""
         fields = [each[-1] for each in choices]
         field = fields[-1]
         if len({each.stored_name for each in choices[-1]}) > 1:
@@ -308,7 +309,7 @@ class FieldDescriptor:
 
     @property
     def is_recoded(self) -> bool:
-        """Whether a serializer may write another value than a validator makes of it again."""
+        """Whether a serializer may change a value when it is written, and a validator may change it back."""
         return self.is_written_by_code and self.is_read_by_code
 
     @property
@@ -338,13 +339,13 @@ class FieldDescriptor:
 
     @property
     def may_hold_none(self) -> bool:
-        """Whether it can be an array with None in it."""
+        """Whether the field can be an array that contains None."""
         arrays = [kind for each in self._last for kind in alternatives(each.annotation) if is_array(kind)]
         return self.is_untyped or any(NoneType in alternatives(part) for each in arrays for part in get_args(each))
 
     @cached_property
     def usual_values(self) -> Written | None:
-        """Operators for the stored values that the nodes read as the model does. Empty for all, None if unknown."""
+        """Operators for the stored values that the nodes read as the model does. {} for all, None if unknown."""
         if self.is_read_by_code or self.is_written_by_code or not self._has_one_shape():
             return None
         kind, *others = self.kinds or [Any]
@@ -368,7 +369,7 @@ class FieldDescriptor:
         return {"$gte": {"$numberDecimal": "-Infinity"} if self.has_number_texts else Decimal("-1e400")}
 
     def _has_one_shape(self) -> bool:
-        """Only loading tells which member of a union a value is. To the nodes a position is also a missing name."""
+        """Whether the path is unambiguous. The nodes can't tell union members apart, nor positions from names."""
         for field in self._fields:
             kinds = [each for each in alternatives(field.annotation) if each not in (NoneType, msgspec.UnsetType)]
             if _has_nested_arrays([field]) or (len(kinds) > 1 and any(map(is_array, kinds))):
@@ -383,7 +384,7 @@ class FieldDescriptor:
         return self.kinds in ([int], [str]) and self.usual_values is not None
 
     def doubts(self) -> list[Written] | None:
-        """Filters of which one matches each record whose field the nodes may misread. None if that is any record."""
+        """Filters that together match all records whose field the nodes may misread. None if that is any record."""
         if self.usual_values is None:
             return None
         unusual = self.with_value({"$ne": None, "$not": self.usual_values}) if self.usual_values else []
@@ -425,15 +426,15 @@ class FieldDescriptor:
         return next(iter(elements), MISSING) if isinstance(elements, list | tuple | AbstractSet) else MISSING
 
     def localized(self, value: Any) -> Any:
-        """A time without a zone is in the one that the model declares, whichever a call names for its own times."""
+        """Gives a naive time the zone that the model declares, whichever zone a call names for its own times."""
         return parse_zone(self.zone).localized(value) if self.zone and is_naive(value) else value
 
     def has_other_zone_than(self, zone: TimeZone | None) -> bool:
-        """Whether the nodes, which take one zone for the call and for the records, would misread such a time."""
+        """Whether the nodes would misread stored naive times, because they apply the call's `zone` to records too."""
         return bool(self.zone and zone and datetime in self.kinds and not are_alike(zone, parse_zone(self.zone)))
 
     def is_split(self, stored: str) -> bool:
-        """Whether a text loads as a list, and not as its only element."""
+        """Whether a string loads as a list of parts, and not as a list with that one element."""
         elements = loaded_for(self._last[-1], stored)
         return isinstance(elements, list | tuple | AbstractSet) and list(elements) != [stored]
 
@@ -449,7 +450,7 @@ class FieldDescriptor:
 
     @property
     def order_conversion(self) -> Conversion | None:
-        """What an index needs for the order of the values. The texts of dates and UUIDs have it by themselves."""
+        """The conversion that an index needs to order the values. Dates and UUIDs are in order as strings."""
         if Decimal in self.classes:
             return Conversion.NUMBER
         is_moment = self.kinds == [datetime] and not (self.has_timestamps or self._is_naive)
@@ -475,7 +476,7 @@ class FieldDescriptor:
 
     @cached_property
     def has_unknown_order(self) -> bool:
-        """Whether a serializer that can't be run alone may have changed it."""
+        """Whether the order may have been changed by a serializer that can't be run alone."""
         is_single = not any(each.is_array for each in self.steps)
         return self.is_recoded and is_single and any(self.written(each) is MISSING for each in self.samples)
 
@@ -494,7 +495,7 @@ class FieldDescriptor:
         return any(step.is_computed for step in self.steps)
 
     def all_values(self) -> Written | None:
-        """Operators that each record which the model writes meets, with a value that an index has. Or None."""
+        """Operators that match the field's indexed value in every record that the model writes. None if unknown."""
         if not all(it.is_single and (it.has_value or (it.is_computed and not it.is_optional)) for it in self.steps):
             return None
         return self.values_but_none()
@@ -513,7 +514,7 @@ class FieldDescriptor:
         return None
 
     def _may_be_nan(self, kind: type) -> bool:
-        """A write refuses a NaN that would be stored as null. No index has one that is stored."""
+        """Whether a NaN can be stored, which no index holds. A write refuses one that would be stored as null."""
         config = getattr(self.within, "model_config", {})
         if kind is float:
             return bool(config.get("ser_json_inf_nan", "null") != "null")
@@ -534,7 +535,7 @@ def _has_nested_arrays(fields: Sequence[ModelField]) -> bool:
 
 
 def _is_compared_alike(default: Any, field: ModelField) -> bool:
-    """A default is not validated, and its JSON has neither aliases nor infinities."""
+    """Whether the nodes compare a default as Python does. It is unvalidated, and its JSON has no alias or infinity."""
     if isinstance(default, list | tuple | AbstractSet):
         return all(_is_compared_alike(each, field) for each in default)
     if kinds_of(field) == [bool]:

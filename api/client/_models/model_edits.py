@@ -1,4 +1,4 @@
-"""Edits of lists, minimums and maximums in the objects of a model, and their form for the cluster where that is safe.
+"""Applies list edits, minimums and maximums to a model's objects, or converts them for the cluster if that is safe.
 
 See docs/guide/models.md.
 """
@@ -37,7 +37,7 @@ REMOVALS = (EditKind.REMOVE, EditKind.REMOVE_WHERE)
 
 
 class ModelEdit:
-    """One edit of the `field` at a `path` of a `model`, other than a sum. Raises ModelMismatch."""
+    """One edit, other than a sum, of the `field` at a `path` of a `model`. Raises ModelMismatch."""
 
     def __init__(self, *, model: type, path: str, field: ModelField, kind: EditKind, operand: Any) -> None:
         self.kind = kind
@@ -105,7 +105,7 @@ class ModelEdit:
             raise self._mismatch(f"the value of the record can't be compared with {self._given!r}") from None
 
     def _edited_elements(self, elements: list[Any]) -> list[Any]:
-        """It gives new values as the program has given them, because validation converts them."""
+        """Returns the edited list. New elements stay as they were given, because validation converts them later."""
         if self.kind is EditKind.REMOVE_WHERE:
             return [each for each in elements if not self._matches(each)]
         if self.kind is EditKind.REMOVE:
@@ -170,7 +170,7 @@ def default_of(field: ModelField) -> Any:
 
 
 def without_none(annotation: Any) -> Any:
-    """A strict edit refuses null, and then the loaded record is patched."""
+    """Removes None from an optional type. That is safe: a strict edit refuses null, and the client then patches."""
     kinds = [each for each in get_args(annotation) if each is not NoneType]
     return kinds[0] if get_origin(annotation) in (Union, UnionType) and len(kinds) == 1 else annotation
 

@@ -1,4 +1,4 @@
-"""Finds out whether code has a say in how a field is read or written, and what such code writes for a value.
+"""Detects whether validators or serializers affect how a field is read or written, and runs them on single values.
 
 The lists name what is known to be harmless, so a new feature of a library makes a filter slower and never wrong.
 """
@@ -37,7 +37,7 @@ SERIALIZERS = ("PlainSerializer", "WrapSerializer")
 READING_AS_USUAL = (SETTINGS - {"str_strip_whitespace"}) | {
     *("json_encoders", "ser_json_inf_nan", "ser_json_timedelta", "arbitrary_types_allowed", "protected_namespaces"),
 }
-"""Settings of a pydantic model."""
+"""The settings of a pydantic model that do not change which value is read."""
 
 
 def is_read_by_code(field: ModelField) -> bool:
@@ -56,7 +56,7 @@ def is_read_by_code(field: ModelField) -> bool:
 
 
 def _is_hook_of_library(function: Any) -> bool:
-    """Every pydantic model has a `model_post_init`."""
+    """Whether a hook is the library's own, as is the `model_post_init` that every pydantic model inherits."""
     return hasattr(function, "__module__") and is_of_library(function)
 
 
@@ -72,7 +72,7 @@ def _reads_as_usual(field: ModelField) -> bool:
 
 
 def _parts(field: ModelField) -> list[Any]:
-    """With the constraints of a `Field(…)` in its place."""
+    """The parts of a field's annotation, with each `Field(…)` replaced by its constraints."""
     parts = annotation_parts(field.annotation)
     return [each for part in parts for each in (part.metadata if type(part).__name__ == "FieldInfo" else [part])]
 
@@ -91,7 +91,7 @@ def _converts(part: Any) -> bool:
 
 
 def is_written_by_code(field: ModelField) -> bool:
-    """For a field that pydantic writes. An encoder of another type does not count."""
+    """Whether a serializer may write a field that pydantic writes. An encoder for another type does not count."""
     parts = _parts(field)
     if any(_is_unknown(each) or type(each).__name__ in SERIALIZERS for each in parts):
         return True
@@ -136,7 +136,7 @@ def loaded_for(field: ModelField, stored: Any) -> Any:
 
 @lru_cache(MODELS_CACHED_MAX)
 def _validator_of(owner: Any, name: str) -> Any:
-    """Only the schema of pydantic has the decorated validators together with the annotated ones."""
+    """Builds a validator for one field from pydantic's schema, which has both decorated and annotated validators."""
     from pydantic_core import SchemaValidator, core_schema
 
     schema = getattr(owner, "__pydantic_core_schema__", {})
@@ -153,7 +153,7 @@ def _validator_of(owner: Any, name: str) -> Any:
 
 
 def _with_only(field: ModelField, member: Any) -> Any:
-    """Unlike `model_construct` it calls no factory and no hook. Raises TypeError."""
+    """Builds an object with only this field. Unlike `model_construct`, it runs no factory or hook. Raises TypeError."""
     if field.default is NO_DEFAULT:
         return {field.name: member}
     value = object.__new__(field.owner)

@@ -1,8 +1,8 @@
-"""Translates a filter on the objects of a model into one on its stored records. See docs/reference/query-planning.md.
+"""Translates a filter on a model's objects into one on its stored records. See docs/reference/query-planning.md.
 
-The result is right for what the model writes, and follows aliases, earlier names and known defaults. For other
-records, model_selections.py widens it. It also says which fields are no arrays, because only then can an index use two
-bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for a filter that is none.
+The result is correct for what the model writes, and follows aliases, earlier names and known defaults. For other
+records, model_selections.py widens it. It also states which fields are not arrays, because only then can an index use
+both bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for an invalid filter.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,7 +43,7 @@ def stored_filter(model: type, given: Filter) -> str:
 
 
 def earlier_filter(model: type, given: Filter, *further: Written) -> str | None:
-    """The translation of version 0.3.0, which its page tokens and partial indexes have. None if it had none."""
+    """Translates as version 0.3.0 did, for its page tokens and partial indexes. None if it refused the filter."""
     try:
         written = _translated(EarlierTranslation(model), given)
     except ModelMismatch:
@@ -65,7 +65,7 @@ def text_of(written: Written) -> str:
 
 
 def all_of(parts: Sequence[Written]) -> Written:
-    """Without a level of `$and` where it is not needed, because the depth and the size of a filter are limited."""
+    """Combines filters, with `$and` only where needed, because the depth and the size of a filter are limited."""
     joined: Written = {}
     others = []
     for part in parts:
@@ -149,9 +149,9 @@ def _check_is_stored_alike(field: FieldDescriptor, name: str, given: Any) -> Non
 
 @dataclass(frozen=True, slots=True)
 class Translation:
-    """Of the filters on a model, or on the elements of the array at its path `array`.
+    """Translates filters on a model, or on the elements of its field `array`.
 
-    What it does not understand it passes on, and the parser of filters refuses it with its usual message.
+    It passes on what it does not understand, so that the filter parser refuses that with its usual message.
     """
 
     model: type
@@ -187,7 +187,7 @@ class Translation:
         return self._of_existence(field, operators) if operators.get("$exists") in (True, False) else operators
 
     def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
-        """A partial index serves only a filter that has its conditions, so a true `$exists` stays."""
+        """Turns `$exists` into a test for null where needed. A true `$exists` stays, so that partial indexes serve."""
         if not field.is_missing_if_none or field.omits_none:
             return operators
         name = "$ne" if operators.pop("$exists") else "$eq"
@@ -223,13 +223,13 @@ class Translation:
         return given if isinstance(given, int | str) else None
 
     def _no_arrays(self, names: Sequence[str], steps: Sequence[Step]) -> Written:
-        """Conditions that each record of the model meets. Negated, they would select records that don't fit it."""
+        """Conditions that the steps are not arrays. Omitted under negation, where they would select invalid records."""
         if self.is_negated or not all(step.is_single for step in steps):
             return {}
         return {".".join([*names[:depth], "0"]): ABSENT for depth in range(1, len(names) + 1)}
 
     def of_steps(self, taken: Sequence[tuple[str, Step]], steps: Sequence[Step], operators: Written) -> Written:
-        """The operators on the rest of a path, after the names that were `taken` for its first steps."""
+        """Translates the operators for the remaining `steps` of a path, after the names `taken` for the first ones."""
         all_steps = [*(step for _, step in taken), *steps]
         if not any(_has_other_sources(steps, each) for each in self._tests_in(all_steps, operators)):
             names = [*(name for name, _ in taken), *(step.names[0] for step in steps)]
@@ -257,14 +257,14 @@ class Translation:
         return {"$or": branches}
 
     def _tests_in(self, steps: Sequence[Step], operators: Written) -> list[Written]:
-        """The default of one element can meet one part of a condition, and another element the rest."""
+        """The tests that a default could affect. One element's default can meet a part, and another the rest."""
         in_elements = list(dropwhile(lambda step: not step.is_array, steps))[1:]
         if any(step.has_default for step in in_elements):
             return [operators, *_single_tests(operators)]
         return [operators]
 
     def _is_object(self, taken: Sequence[tuple[str, Step]], inner: Step) -> Written:
-        """None has no defaults. A required field tells an object from it in a way that lets an index serve."""
+        """A condition that the parent is an object, since None has no defaults. An index can serve a required field."""
         names = [name for name, _ in taken]
         if not inner.sibling:
             return {".".join(names): PRESENT if taken[-1][1].is_position else {"$ne": None}}
@@ -274,7 +274,7 @@ class Translation:
         return all_of([self._in_elements(array, steps, each) for each in _one_by_one(operators)])
 
     def _in_elements(self, array: str, steps: Sequence[Step], operator: Written) -> Written:
-        """One operator on a field of the objects in an array. Each of them has its own names, and lacks its own."""
+        """Translates one operator on a field of an array's objects, which may each use another name or the default."""
         name, argument = next(iter(operator.items()))
         negated = replace(self, is_negated=True)
         if name in OPPOSITES:
@@ -289,7 +289,7 @@ class Translation:
 
 
 class EarlierTranslation(Translation):
-    """Version 0.3.0 has sent `$exists`, and the operands of a field with a serializer, as they were given."""
+    """The translation of version 0.3.0, which sent `$exists` and operands of fields with serializers unchanged."""
 
     def _tests_in(self, steps: Sequence[Step], operators: Written) -> list[Written]:
         """Up to version 0.4.0, a default counted only if it met the whole condition."""

@@ -1,7 +1,7 @@
-"""The part of a condition that an index may serve. Only by that part may a query miss a record (P21).
+"""Extracts the part of a condition that an index can serve. Only by that part may a query miss a record (P21).
 
-`check` compares an object with its entries. These say nothing of the length, the order or the type of a list, and
-an empty list has none. So no check would list a record that a query has missed by such a condition.
+The reason is that `check` must list every record that a query misses, and it only compares objects with their index
+entries. Entries say nothing about the length, the order or the type of a list, and an empty list has none.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -24,14 +24,14 @@ class IndexedPaths(NamedTuple):
 
 
 class IndexedParts:
-    """For the `indexes` that may serve a query. `paths` are their fields."""
+    """Reduces conditions to what the `indexes` of a query can serve. `paths` are the fields of those indexes."""
 
     def __init__(self, indexes: Sequence[IndexedPaths]) -> None:
         self.paths = {path for each in indexes for path in each.fields}
         self._with_nulls = {path for each in indexes for path in each.fields[1:]}
 
     def of(self, path: str, condition: Any) -> Written:
-        """Operators that follow from the condition. They equal its own if an index may serve all of it."""
+        """The operators of a condition that an index can serve. They follow from it, and may be all of it."""
         parts = (self._of_operator(path, *each) for each in operators_of(condition).items())
         return {name: argument for part in parts for name, argument in part.items()}
 
@@ -52,7 +52,7 @@ class IndexedParts:
         return {name: argument} if name in NARROWING or name == "$options" else {}
 
     def _of_members(self, array: str, given: Mapping[str, Any]) -> Written:
-        """Of a filter on the objects in an array."""
+        """The indexed part of a filter on the objects in an array."""
         kept: Written = {}
         for name, condition in given.items():
             if name in ("$and", "$or"):

@@ -109,7 +109,7 @@ class RecordPage(Generic[Value]):
 
 
 class ModelIndexField:
-    """A field of an index, as it follows from the model. Raises ModelMismatch.
+    """A field of an index, derived from the model. Raises ModelMismatch.
 
     `written` finds what the model writes. `stored` also finds what the model only reads: defaults, earlier names and
     numbers as text.
@@ -158,7 +158,7 @@ class ModelIndexField:
         return all(own.member_names[0] in its.member_names for own, its in zip(written.steps, other.steps, strict=True))
 
     def is_as_in_0_4(self, other: IndexField) -> bool:
-        """Version 0.4.0 declared no conversion for a type such as `Final[Decimal]`."""
+        """Like `is_found_by`, but allows for version 0.4.0, which gave a type like `Final[Decimal]` no conversion."""
         if self._has_wrapper and other.conversion is None and self.written.is_typed:
             other = replace(other, conversion=self.written.conversion, zone=self.written.zone)
         return self.is_found_by(other)
@@ -180,7 +180,7 @@ class ModelIndexField:
         return value
 
     def _time_range(self, given: Between) -> Between:
-        """Either bound may be a date. A bound then includes or excludes its whole day."""
+        """Converts a range of times. A bound may be a date, and then includes or excludes its whole day."""
         try:
             first_day = day_of(given.start)
             last_day = day_of(given.end)
@@ -244,7 +244,7 @@ def kinds_of(field: ModelField) -> list[Any]:
 
 
 def outdated_name(field: ModelField) -> str:
-    """Version 0.2.0 did not know that a dataclass or a TypedDict can have aliases, and that a root has no name."""
+    """The stored name in version 0.2.0, which missed root models and the aliases of dataclasses and TypedDicts."""
     has_aliases = is_pydantic(field.owner) or issubclass(field.owner, msgspec.Struct)
     return (has_aliases and field.stored_name) or field.name
 
@@ -258,7 +258,7 @@ def is_number(kind: Any) -> bool:
 
 
 def may_be_text(kind: Any) -> bool:
-    """Any type that is not known may be written as a text, as addresses are."""
+    """Whether a type may be written as a string. Any unknown type may, as addresses are."""
     if get_origin(kind) is Literal:
         return any(isinstance(each.value if isinstance(each, Enum) else each, str) for each in get_args(kind))
     if isinstance(kind, type) and issubclass(kind, Enum):
@@ -299,7 +299,7 @@ class ModelIndex:
         filter_text: str = "",
         earlier_filter_text: str = "",
     ) -> None:
-        """`filter_text` is the filter of `declared` in the terms of stored records. Version 0.3.0 had the other."""
+        """`filter_text` is the declared filter for stored records, and `earlier_filter_text` its form in 0.3.0."""
         self.filter = declared.filter
         self._earlier_filter_text = earlier_filter_text
         self._label = f"index {declared.name!r} of {model.__name__}"
@@ -324,7 +324,7 @@ class ModelIndex:
         self._model = model
 
     def fields_under(self, rules: int) -> tuple[str, ...]:
-        """Under the first rules they are those of version 0.2.0, whose programs may still run, and accept no others."""
+        """The field definitions under `rules`. The first rules use those of 0.2.0, whose clients accept no others."""
         if self.definition.descending:
             return self.definition.field_texts
         return tuple(str(each.written if rules == FIRST_RULES else each.stored) for each in self.fields.values())
@@ -369,7 +369,7 @@ class ModelIndex:
     def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
         """Raises ChangeRefused for another index than this one, and warns of one that may miss records.
 
-        A changed default must not stop a program: during a deployment, the index can fit only one of two models.
+        A changed default must not stop an application: during a deployment, the index can fit only one of two models.
         """
         wanted = self.definition
         fields = self.fields_under(max(latest_rules, found.rules))
@@ -425,7 +425,7 @@ class ModelIndex:
                 )
 
     def selection(self, given: ModelSelection) -> IndexSelection:
-        """What the client takes for a selection. Raises ModelMismatch."""
+        """Converts a selection to the form that `Client.find` takes. Raises ModelMismatch."""
         if isinstance(given, Mapping):
             given = self._in_order(given)
         values = given if isinstance(given, tuple) else (given,)

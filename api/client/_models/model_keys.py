@@ -1,7 +1,7 @@
-"""Keys that are numbers or UUIDs. See docs/guide/models.md.
+"""Converts the keys of a collection, which may be numbers or UUIDs. See docs/guide/models.md.
 
-They are stored as `str` prints them, so that other programs and the command line name the same records. Only that one
-text stands for a value: otherwise "007" and "7" would be two records with one key.
+They are stored as `str` prints them, so that other applications and the command line name the same records. Only that
+spelling is accepted: otherwise "007" and "7" would be two records with one key.
 """
 
 from collections.abc import Callable, Mapping
@@ -46,7 +46,7 @@ def key_bytes(key: AnyKey, name: str = "key") -> bytes:
 
 
 def bound_text(name: str, bound: AnyKey) -> Text:
-    """That of a range of keys. The texts of UUIDs have the order of their values, and those of numbers have not."""
+    """Converts a bound of a key range. It refuses an int: numbers, unlike UUIDs, sort differently as strings."""
     if isinstance(python_scalar(bound), int) and not isinstance(bound, bool):
         remedy = f"{BY_FIELD}. To continue a scan, give its page_token. For a range of strings, give a str"
         raise TypeError(f"{name} can't be an int: {TEXT_ORDER}. {remedy}")
@@ -67,7 +67,7 @@ class KeyType:
         self._read = READERS[kind]
 
     def stored(self, given: AnyKey) -> bytes:
-        """Also takes the text of a key, as from a URL. Raises ModelMismatch for one that could not be returned."""
+        """Converts a key, or its string as from a URL, to bytes. Raises ModelMismatch if it could not be read back."""
         text = key_bytes(given)
         self.loaded(text, None)
         return text

@@ -1,9 +1,4 @@
-"""Loads a record as an object, and gives what the model has written its computed fields.
-
-See docs/internals/query-execution.md.
-
-Functions raise ModelMismatch.
-"""
+"""Loads records as objects, and adds stored computed fields to what a model writes. Functions raise ModelMismatch."""
 
 from codecs import BOM_UTF8
 from contextlib import suppress
@@ -57,7 +52,7 @@ def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
 
 
 def fill_defaults(value: Any) -> None:
-    """msgspec takes the `Field(…)` of a pydantic dataclass for the default itself. Raises ValueError."""
+    """Replaces each `Field(…)` of a pydantic dataclass, which msgspec takes for a value, by its default, or raises."""
     for name, field in value.__pydantic_fields__.items():
         if isinstance(getattr(value, name, None), type(field)):
             if field.is_required():
@@ -67,7 +62,7 @@ def fill_defaults(value: Any) -> None:
 
 
 def with_computed(model: type, text: bytes) -> bytes:
-    """Completes what the model has written. The program's own object may have cached an outdated value."""
+    """Adds the computed fields to a model's JSON. It reloads the object, which may have cached an outdated value."""
     if not (fields := stored_computed(model)):
         return text
     document = parsed(text)
@@ -89,7 +84,7 @@ def written_json(value: Any) -> bytes:
 
 
 def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComputed]:
-    """The fields that a record lacks, or has with another value than its object."""
+    """The computed fields that a record lacks, or stores with another value than its object has."""
     if not (fields := stored_computed(model)):
         return []
     try:
@@ -101,10 +96,10 @@ def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComp
 
 
 def warn_if_outdated(model: type, stored: bytes) -> bool:
-    """For a record that a query has met. Returns whether it has `outdated_computed` fields."""
+    """Warns if a record that a query has read has `outdated_computed` fields, and returns whether it has."""
     if not (fields := stored_computed(model)):
         return False
-    value = load_model(model, stored)  # the program's object must not get a cached property
+    value = load_model(model, stored)  # the application's object must not get a cached property
     with suppress(*COMPUTING_ERRORS):  # most records are as the model writes them, and need not be written again
         document = parsed(stored.removeprefix(BOM_UTF8))
         before = [each.stored_in(document) for each in fields]

@@ -20,7 +20,7 @@ from .models import ModelMismatch, model_fields
 
 
 class ModelLookup(Struct, frozen=True):
-    """The filter `{field: value}`. `doubts` are those of `FieldDescriptor.doubts`."""
+    """The filter `{field: value}`, with the field's `FieldDescriptor.doubts`."""
 
     model: type
     field: FieldDescriptor
@@ -33,7 +33,7 @@ class ModelLookup(Struct, frozen=True):
 
     @property
     def may_be_rounded(self) -> bool:
-        """A model reads a number such as 5.0 as a float, which can't hold every large integer."""
+        """Whether the value is too large for a float. A model reads a stored number such as 5.0 as one."""
         return type(self.value) is int and self.value.bit_length() > float_info.mant_dig
 
     def written(self) -> Written:
@@ -47,7 +47,7 @@ class ModelLookup(Struct, frozen=True):
 
 
 def lookup_in(model: type, given: object) -> ModelLookup | None:
-    """Returns None if the filter needs the general translation."""
+    """Returns the filter as a lookup, or None if it needs the general translation."""
     if type(given) is not dict or len(given) != 1:
         return None
     ((name, value),) = given.items()

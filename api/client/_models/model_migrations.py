@@ -1,4 +1,4 @@
-"""What a migration makes of each record, and what it has done so far. See docs/guide/schema-migrations.md."""
+"""Computes the writes of `migrate`, and tracks its progress. See docs/guide/schema-migrations.md."""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -24,7 +24,7 @@ MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
 """Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""
 
 BATCH_BYTES_MAX = 256 * KIB
-"""Far below the limit of a node. A larger record is written alone."""
+"""The most bytes of values in one batch, far below the limit of a node. A larger record is written alone."""
 
 PROBLEMS_MAX = 1_000
 TTL_S_MIN = 0.001
@@ -69,7 +69,7 @@ def encoded_with_digits(value: object) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """Gives a `record` the key `target` and a new `value`, in one transaction."""
+    """A transaction that moves a `record` to the key `target`, with a new `value`."""
 
     record: Record
     target: bytes
@@ -84,10 +84,7 @@ class Move:
 
 
 class Migration:
-    """Applies a `function` to records, and then writes them as the model does.
-
-    With `moves`, a record that is not in its shard of these keys goes there.
-    """
+    """Applies a `function` to records and writes them as the model does. With `moves`, it corrects their shards."""
 
     def __init__(
         self,
@@ -106,7 +103,7 @@ class Migration:
         self._moves = moves
 
     def write_for(self, record: Record) -> Set[bytes] | Move | None:
-        """None if the record needs no change. Raises ModelMismatch, and what the function raises."""
+        """The write that migrates a record, or None if it needs none. Raises ModelMismatch or the function's error."""
         value = self._migrated(record)
         if (target := self._target(record, value)) != record.key:
             return Move(record, target, value)
@@ -117,7 +114,7 @@ class Migration:
         return Set(record.key, value, record.indexes, keep_ttl=True, if_version=record.version)
 
     def _target(self, record: Record, value: bytes) -> bytes:
-        """The stored record decides whether it may move, so that a function can't change a shard key."""
+        """The key that the record should get. Only a misplaced record moves, so a function can't change a shard key."""
         if self._moves is None or not misplacement(self._moves, record):
             return record.key
         return self._moves.place_of(record.key, value)

@@ -1,7 +1,4 @@
-"""Compares and changes the objects of models as they are in Python, without their JSON.
-
-So the JSON of an object can be checked against something that has not passed a serializer.
-"""
+"""Compares and changes model objects in Python, so that their JSON can be checked without trusting a serializer."""
 
 import copy
 import json
@@ -39,7 +36,7 @@ SEQUENCES = (list, tuple, deque)
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """At `path`, one object has `meant` and the other one `found`."""
+    """A difference between two objects: at `path`, the intended one has `meant` and the actual one `found`."""
 
     path: Path
     meant: Any
@@ -94,7 +91,7 @@ def key_text(key: object) -> str:
 
 
 def fields_of(value: Any) -> dict[str, Any]:
-    """With the extra fields of a pydantic model, and without its private attributes, which are no data."""
+    """The values of an object's fields by name, with pydantic's extra fields but without private attributes."""
     fields = {name: getattr(value, name, msgspec.UNSET) for name in model_fields(type(value))}
     return (getattr(value, "__pydantic_extra__", None) or {}) | fields
 
@@ -179,15 +176,15 @@ def assigned(value: Any, changes: Changes) -> Any:
 
 
 def changed(value: Any, changes: Changes) -> Any:
-    """A copy with other values at some paths, as the model converts them in Python. Raises ModelMismatch.
+    """Returns a copy with other values at some paths, converted and validated by the model. Raises ModelMismatch.
 
-    Validators also run on the other fields, which have passed them before. What they make of those is not taken.
+    Validators also run on the other fields, which have passed them before. Their results for those are discarded.
     """
     return adopted(value, Validation(type(value)).of(value, changes, ()), changes) if changes else value
 
 
 def adopted(old: Any, validated: Any, changes: Changes) -> Any:
-    """`old` with what `validated` has at the paths of the changes."""
+    """Returns `old` with the values that `validated` has at the paths of the changes."""
     before, after = members(old), members(validated)
     if () in changes or before is None or after is None or shape_of(old) is not shape_of(validated):
         return validated
@@ -214,13 +211,13 @@ def derived_fields(old: Any, after: Mapping[str, object]) -> dict[str, object]:
 
 
 class Validation:
-    """Builds objects of a `model` anew, from the innermost changed one outwards."""
+    """Rebuilds and validates the objects of a `model`, from the innermost changed one outwards."""
 
     def __init__(self, model: type) -> None:
         self._model = model
 
     def of(self, value: Any, changes: Changes, path: Path, *, is_within_pydantic: bool = False) -> Any:
-        """Raises ModelMismatch."""
+        """Returns `value`, which lies at `path`, rebuilt with the changes. Raises ModelMismatch."""
         if () in changes:
             return changes[()]
         kind, present = type(value), members(value) or {}
@@ -280,7 +277,7 @@ def converted_by_msgspec(value: object, annotation: Any) -> Any:
 
 
 def converted_by_hook(kind: Any, value: object) -> Any:
-    """A program may give more than plain JSON for a pydantic model: a `Box` for a `Box[int]`, or a date in a dict."""
+    """The `dec_hook` for Python values, which may be more than JSON: a `Box` for a `Box[int]`, or a date in a dict."""
     try:
         return decoded_by_hook(kind, value)
     except TypeError:
@@ -318,6 +315,6 @@ def validated_by_pydantic(value: Any, new: Mapping[str, object]) -> Any:
 
 
 def input_name(model: Any, name: str) -> str:
-    """The alias if the field has a simple one: it wins over the name, and validators of the model expect it."""
+    """The name under which pydantic reads a field. A simple alias wins, and model validators expect it."""
     alias = model.__pydantic_fields__[name].validation_alias
     return alias if isinstance(alias, str) else name

@@ -1,6 +1,8 @@
-"""What an operand of a filter means for a field, and the JSON that means the same to the nodes.
+"""Determines what a filter's operand means for a field, and converts it to JSON that means the same to the nodes.
 
-Functions raise ModelMismatch for an operand that does not fit, and NotStored for one that only the client can compare.
+`given` is an operand as the application passed it, and `meant` its interpretation: a value of the field's type, a
+`Notation` or a `Serialized`. Functions raise ModelMismatch for an operand that does not fit, and NotStored for one that
+only the client can compare.
 """
 
 import json
@@ -34,7 +36,7 @@ from .plain_models import json_form, loaded_as
 
 @dataclass(frozen=True, slots=True)
 class Notation:
-    """An operand that says by itself how it is compared, as `{"$caseless": "a"}` does, and all of an untyped field."""
+    """An operand that is compared as JSON: Extended JSON such as `{"$caseless": "a"}`, or any for an untyped field."""
 
     written: Any
 
@@ -57,7 +59,7 @@ def meant_in_filter(field: FieldDescriptor, relation: str, given: Any) -> Any:
 
 
 def meant_by(field: FieldDescriptor, given: Any) -> Any:
-    """A value of the field, a list of these, None, or one of the two classes above. An enum stands as its value."""
+    """Interprets an operand as a value, a list of values, None, a Notation or a Serialized. An enum gives its value."""
     try:
         return _typed(field, given)
     except ModelMismatch:
@@ -89,7 +91,7 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
 
 
 def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMismatch]:
-    """For the operands of one condition. Returns why they are too unclear for a delete or a patch."""
+    """Warns of operands that are taken as stored forms. Returns errors for those too unclear for a delete or patch."""
     stored = [(field, meant) for field, meant in uses if isinstance(meant, Serialized)]
     for field in dict.fromkeys(field for field, meant in stored if meant.form is not Form.STORED):
         warn_of_stored_form(field)
@@ -104,7 +106,7 @@ def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMism
 
 
 def warn_of_entries(field: FieldDescriptor, values: Iterable[Any]) -> None:
-    """For values that are looked up in an index as they are."""
+    """Warns if values that are looked up in an index unchanged may differ from what the serializer stores."""
     if field.is_untyped or not field.is_recoded:
         return
     with suppress(ModelMismatch):  # no filter takes such a value, so there is no usual form to compare with
@@ -165,7 +167,7 @@ def _extended(field: FieldDescriptor, written: Mapping[str, Any]) -> Written:
 
 
 def _parsed(field: FieldDescriptor, value: Any) -> Any:
-    """As a query of an index, it takes the text of a date, a UUID or a Decimal, and the JSON of other classes."""
+    """Parses the string of a date, a UUID or a Decimal, and the JSON of other classes, as an index query does."""
     kind, *others = field.kinds
     is_loadable = has_many_forms(kind) if is_mapping(kind) else is_opaque(kind) and not isinstance(value, kind)
     if not others and is_loadable:
@@ -228,7 +230,7 @@ def stored_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool = False
 
 
 def _is_written_as_usual(field: FieldDescriptor, value: Any) -> bool:
-    """Without a validator to undo it, a serializer that keeps the type of the JSON also changes what is loaded."""
+    """Whether a value is stored as without a serializer. A change that no validator undoes is also what is loaded."""
     written = field.written(value)
     if written is MISSING:
         return not field.is_read_by_code or field.has_only_model_serializer
@@ -326,7 +328,7 @@ def misjudged_times(field: FieldDescriptor, meant: Any) -> list[Written]:
 
 
 def _midnights_near(field: FieldDescriptor, day: date) -> list[Written] | None:
-    """pydantic takes the midnight of any zone for its date, and in UTC that may be on the day before."""
+    """Doubts for a date. pydantic loads midnight in any zone as that date, although in UTC it may be the day before."""
     if isinstance(day, datetime) or day.year == date.max.year:
         return None
     first, second, third = (str(day + timedelta(days)) for days in range(3))

@@ -60,7 +60,7 @@ class ModelPatchOptions(EditOptions, total=False):
 
 
 def check_options(given: Iterable[str], known: frozenset[str]) -> None:
-    """A misspelt `where` must not select more records, and the client's own selectors would bypass the model."""
+    """Refuses unknown options. A misspelled `where` would select more, and the client's own would bypass the model."""
     if unknown := set(given) - known:
         raise TypeError(f"a query has no option {min(unknown)!r}{suggestion(min(unknown), sorted(known))}")
 

@@ -1,4 +1,4 @@
-"""The order of a collection's query. Nodes compare what is stored, so it is refused unless that keeps the order."""
+"""Translates the order of a collection's query. The nodes sort stored values, so those must keep the objects' order."""
 
 import json
 import re
@@ -27,9 +27,10 @@ _ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 
 
 class ModelOrder:
-    """`stored` is the order for the nodes, and `condition` what its index needs in the filter. Raises ModelMismatch.
+    """An `order_by` for a model, whose filter has conditions on the `narrowed` paths. Raises ModelMismatch.
 
-    The filter has conditions on the `narrowed` paths. `named` is the order as an `Index` has it.
+    `stored` is the order for the nodes, and `unconverted` the same without conversions. `named` is the order as an
+    `Index` declares it. `condition` is what the filter needs so that an index can serve the order.
     """
 
     def __init__(self, *, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
@@ -88,7 +89,7 @@ class ModelOrder:
         return self._is_ordered_as_stored and self.unconverted != self.stored
 
     def warn_of_texts(self) -> None:
-        """For such an index. `check_next` notices a wrong order only among the results that are read."""
+        """Warns that an unconverted index orders strings. `check_next` notices that only among the results read."""
         for field in self._texts:
             warn_program(
                 f"{field.label} is ordered by an index of its strings, which is wrong for different lengths, signs "
@@ -127,7 +128,7 @@ class ModelOrder:
         return False
 
     def unsortable(self, key: bytes) -> ModelMismatch:
-        """For RECORD_NOT_SORTABLE."""
+        """The error for a record that the nodes report as RECORD_NOT_SORTABLE."""
         return ModelMismatch(
             f"the nodes can't sort {format_key(key)} by {', '.join(self.paths)}: it lacks a field whose default only "
             "the model knows, or has a value that no index could have. migrate() stores what the model shows",
@@ -146,9 +147,10 @@ def _descriptor_of_sort_field(model: type, sign: str, path: str) -> FieldDescrip
 
 
 def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collection[str]) -> Written:
-    """An index that begins with the field lacks the records without a value, and the model writes none of those.
+    """A condition that the field has a value, so that an index which begins with it can serve the order.
 
-    An older record may lack a field with a computed default. The condition leaves it out, so it is the last resort.
+    Every record that the model writes meets it. An older record may lack a field with a computed default, and the
+    condition would leave that out, so for such a field it is the last resort.
     """
     declared = [[it.partition(":")[0] for it in each._unsigned_fields] for each in getattr(model, "__indexes__", ())]
     if not any(paths[0] == field.path for paths in declared) or not (operators := field.all_values()):
@@ -160,7 +162,7 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
 
 
 def condition_for_not_none(model: type, path: str) -> Written:
-    """What lets an index serve `$ne: None`. The nodes must allow for [] and NaN, which the field's type rules out."""
+    """A condition that lets an index serve `$ne: None`, by excluding [] and NaN, which the field's type rules out."""
     field = descriptor_of(model, path)
     if field.is_untyped or field.usual_values is None or not (operators := field.values_but_none()):
         return {}
@@ -187,7 +189,7 @@ def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
 
 
 def _refusing_unknown_defaults(read: IndexField, field: FieldDescriptor) -> IndexField:
-    """Such a default becomes an object, which no node sorts. Else the record would be taken for one with None (P21)."""
+    """Replaces unknown defaults by an object, which no node sorts. Otherwise such a record would sort as None (P21)."""
     steps = list(read.steps)
     refused: dict[str, Any] = {}
     for depth in reversed(range(len(steps))):

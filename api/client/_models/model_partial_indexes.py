@@ -1,7 +1,7 @@
-"""Which partial indexes may serve a query, and what the nodes must get for that.
+"""Decides which partial indexes may serve a query, and adds their filters to what is sent to the nodes.
 
-They get the filter of the index beside the widened conditions. So a query misses by it only the records that the index
-leaves out, and those are the ones that `check` lists (P21).
+An index's filter is sent beside the widened conditions. So the query misses only the records that the index leaves out,
+and those are the ones that `check` lists (P21).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,14 +21,14 @@ from .model_indexed_parts import IndexedParts, IndexedPaths
 
 @dataclass(frozen=True, slots=True)
 class PartialFilters:
-    """The stored `texts` of the filters of indexes, at a place of a query where the `known` conditions hold."""
+    """The filters (`texts`) of partial indexes, in a branch of a query where the `known` conditions hold."""
 
     model: type
     texts: Sequence[str] = ()
     known: frozenset[Condition] = frozenset()
 
     def entered(self, given: Mapping[str, Any]) -> tuple[list[str], "PartialFilters"]:
-        """The texts that follow once a filter holds too, and the others, for the parts of that filter."""
+        """Adds a filter's conditions. Returns the index filters that now follow, and the state for its branches."""
         if not self.texts:
             return [], self
         known = set(self.known)
@@ -42,7 +42,7 @@ class PartialFilters:
         return met, replace(self, texts=[each for each in self.texts if each not in met], known=frozenset(known))
 
     def met_by(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """The texts that follow from a filter, or from one of its branches."""
+        """The index filters that follow from a filter, or from one of its branches."""
         met, inner = self.entered(given)
         yield from met
         for name, branches in _required(given):
@@ -51,7 +51,7 @@ class PartialFilters:
                     yield from inner.met_by(branch)
 
     def required_by(self, given: Mapping[str, Any]) -> set[str]:
-        """The texts that follow from a filter, or from each branch of one `$or`."""
+        """The index filters that follow from a filter, or from each branch of one `$or`."""
         met, inner = self.entered(given)
         found = set(met)
         for name, branches in _required(given):
@@ -66,7 +66,7 @@ class PartialFilters:
 
 @dataclass(frozen=True, slots=True)
 class IndexScope:
-    """The `indexes` at a place of a query, where each match has values at the paths `selected` and the filters `met`.
+    """The `indexes` in a query's branch, whose matches have values at the `selected` paths and meet the filters `met`.
 
     Elsewhere an index may rightly lack a match, so `check` would not list a record that is missed by its fields.
     """
@@ -77,14 +77,14 @@ class IndexScope:
     met: frozenset[str] = frozenset()
 
     def entered(self, given: Mapping[str, Any]) -> tuple[list[str], "IndexScope"]:
-        """See `PartialFilters.entered`."""
+        """Adds a filter's conditions. Returns the index filters that now follow, and the scope of its branches."""
         texts, inner = self.filters.entered(given)
         firsts = {each.fields[0] for each in self.indexes} - self.selected
         selected = self.selected.union(each for each in firsts if _selects_by(each, given))
         return texts, IndexScope(inner, self.indexes, selected, self.met | self.filters.required_by(given))
 
     def indexed_part(self, path: str, condition: Any) -> Written:
-        """See `IndexedParts.of`."""
+        """The operators of a condition that an index which covers this branch can serve."""
         covering = [each for each in self.indexes if not each.filters or self.met.intersection(each.filters)]
         return IndexedParts([each for each in covering if each.fields[0] in self.selected]).of(path, condition)
 
@@ -99,7 +99,7 @@ def _selects_by(path: str, given: Mapping[str, Any]) -> bool:
 
 
 def possible_texts(model: type, declared: Filter) -> list[str]:
-    """The filter of an index as this version declares it, and as 0.3.0 has."""
+    """The stored forms that an index's filter may have: that of version 0.3.0, and the current one."""
     texts = [earlier_filter(model, declared)]
     with suppress(NotStored):  # then the index has the earlier text
         texts.append(stored_filter(model, declared))
@@ -115,7 +115,7 @@ def with_filters(sent: Written, texts: Sequence[str]) -> Written:
 
 
 def stored_conditions(written: Written) -> set[Condition]:
-    """Those that a stored filter requires. It has none if it is beyond the limits, since it is then not sent."""
+    """The conditions that a stored filter requires. Empty if it exceeds the limits, because it is then not sent."""
     try:
         root = parse_filter(text_of(written)).root
     except InvalidRequest:

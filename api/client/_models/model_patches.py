@@ -1,6 +1,7 @@
-"""Changes to some fields of a model: load the record, change the object, validate it, and store it (P18).
+"""Patches some fields of a model: loads the record, changes the object, validates it, and stores it (P18).
 
-The cluster does the same in one step for the shapes that plain_models.py lists.
+The cluster does the same in one step for *plain* fields, which plain_models.py defines. A *strict* edit is one that the
+cluster refuses if the field is missing or null.
 """
 
 import decimal
@@ -45,12 +46,12 @@ Amount: TypeAlias = int | float | Decimal
 UNCHANGED = object()
 
 SUM_DIGITS_MAX = 1_000
-"""The exact sum of any two floats has fewer."""
+"""The precision of a sum. The exact sum of any two floats has fewer digits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PreparedPatch(Patch):
-    """A patch whose edits a collection has written, in place of all other changes."""
+    """A patch whose `edits` a collection has already encoded. They replace all other changes."""
 
     edits: kv_pb2.Edits
 
@@ -60,12 +61,12 @@ class PreparedPatch(Patch):
 
 
 def new_names(path: str) -> list[str]:
-    """The members that a path creates."""
+    """The member names that a path creates where they are missing."""
     return [member_named(each, ()) for each in written_names(path)]
 
 
 class ModelPatch:
-    """New values, amounts to add and other edits, by dotted paths. Raises ModelMismatch and TypeError."""
+    """A model's patch: new values, amounts and other edits, by dotted paths. Raises ModelMismatch and TypeError."""
 
     def __init__(
         self,
@@ -144,7 +145,7 @@ class ModelPatch:
         return merge, {self._stored_path(path): amount for path, amount in self._amounts.items()}
 
     def edits_for_cluster(self) -> kv_pb2.Edits | None:
-        """The same as strict edits. A record that they refuse must be loaded: a field may be missing, or null."""
+        """The patch as strict edits, or None if it has no such form. A record that they refuse must be loaded."""
         if (merge := self._plain_merge()) is None:
             return None
         operands = [
@@ -167,7 +168,7 @@ class ModelPatch:
         return edits
 
     def _counts_from_zero(self, path: str) -> bool:
-        """Whether a counter is missing whenever it is 0. To load it each time would let its writers conflict."""
+        """Whether a counter is omitted whenever it is 0. Loading it each time would make its writers conflict."""
         field = self._steps[path][-1]
         return is_plain_sum(field, self._amounts[path]) and omitted_json(field) == b"0"
 
@@ -289,7 +290,7 @@ class ModelPatch:
         return edits
 
     def _loaded(self, key: bytes, stored: bytes) -> LoadedRecord:
-        """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
+        """Loads a record. One that fits the model only with the new values also loads, so a patch can repair it."""
         load = partial(load_model, self._model, key=key)
         try:
             return LoadedRecord(stored=stored, load=load)
@@ -338,7 +339,7 @@ class ModelPatch:
 
 
 def without_iterators(value: Any) -> Any:
-    """pydantic takes an iterator for an array. It would be empty when an upsert or a retry applies the patch again.
+    """Replaces iterators by lists. pydantic accepts them, but they would be empty when a retry reapplies the patch.
 
     >>> without_iterators({"a": map(int, "12")})
     {'a': [1, 2]}
@@ -353,7 +354,7 @@ def without_iterators(value: Any) -> Any:
 
 
 def exact(number: Amount) -> Decimal:
-    """A float stands for the digits that it is written with."""
+    """Converts a number to a Decimal. A float gives the digits that it is printed with."""
     return Decimal(float.__repr__(number)) if isinstance(number, float) else Decimal(number)
 
 

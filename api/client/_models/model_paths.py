@@ -1,4 +1,4 @@
-"""Tells an index where a model reads a field, and what it shows for a record that lacks it.
+"""Derives an index's *substitutes* from a model: the earlier names of a field, and its default if a record lacks it.
 
 Only what is known to be the same for all records and processes is declared. model_checks.py finds the records that an
 index misses for any other reason.
@@ -35,7 +35,7 @@ ANNOTATED_VALIDATORS = {
 
 
 class Validator(NamedTuple):
-    """Code of the program that runs at a load. In the `mode` "after" it gets loaded objects, and otherwise JSON."""
+    """Code of the application that runs at a load. In the `mode` "after" it gets loaded objects, and otherwise JSON."""
 
     mode: str
     function: Any
@@ -68,7 +68,7 @@ def with_substitutes(plain: IndexField, steps: Sequence[ModelField], within: Any
 
 
 def names_read(field: ModelField) -> list[str]:
-    """In the order in which the model tries them, which decides for a record that has several."""
+    """The names that the model reads a field from, in the order in which it tries them."""
     aliases = [path[0] for path in alias_paths(field) if len(path) == 1]
     return list(dict.fromkeys([*(each for each in aliases if each in field.names), *field.names]))
 
@@ -95,7 +95,7 @@ def is_built_from_defaults(field: ModelField) -> bool:
 
 
 def constant_default(field: ModelField) -> object:
-    """None unless every record that lacks the names of the field loads with the same value."""
+    """The default of a field, if every record that lacks the field loads with that same value. Otherwise None."""
     declaration = declaration_of(field)
     is_read_elsewhere = any(len(path) > 1 for path in alias_paths(field))
     if declaration is None or field.is_required or is_read_elsewhere:
@@ -107,7 +107,7 @@ def constant_default(field: ModelField) -> object:
 
 
 def returns_literal(function: object) -> bool:
-    """A function that names nothing outside of itself can't read a clock or draw an id.
+    """Whether a function refers to no name outside itself, so that it can't read a clock or draw an id.
 
     >>> returns_literal(lambda: ["new"]), returns_literal(lambda: id(0))
     (True, False)
@@ -120,7 +120,7 @@ def returns_literal(function: object) -> bool:
 
 
 def default_json(steps: Sequence[ModelField], within: Any) -> str | None:
-    """The default of the first step, cut to the rest of the path, because others can read a definition."""
+    """The JSON of the first step's default, reduced to the rest of the path, because others can read a definition."""
     first, *inner = steps
     default = constant_default(first)
     names = [each.name for each in inner]
@@ -141,7 +141,7 @@ def default_json(steps: Sequence[ModelField], within: Any) -> str | None:
 
 
 def reads_numbers_from_text(steps: Sequence[ModelField]) -> bool:
-    """Whether pydantic gets the stored value as it is. Code of the program may accept what a conversion refuses."""
+    """Whether pydantic itself parses stored strings. Application code might accept what a conversion refuses."""
     return any(is_pydantic(each.owner) for each in steps) and not any(
         has_serializer(each) or has_early_validator(each) for each in steps
     )

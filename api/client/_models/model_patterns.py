@@ -28,7 +28,7 @@ from .model_operands import is_text
 
 
 class PythonPattern(dict[str, str]):
-    """The Extended JSON of a pattern of `re`, which it keeps."""
+    """The Extended JSON of a compiled `re` pattern, together with that pattern."""
 
     def __init__(self, original: re.Pattern[Any]) -> None:
         super().__init__(written_pattern(original))
@@ -44,7 +44,7 @@ class PythonPattern(dict[str, str]):
             self.update(marked)
 
     def is_found_in(self, text: str) -> bool:
-        """Avoids `re`, whose backtracking can take quadratic or exponential time."""
+        """Searches in linear time where possible, because the backtracking of `re` can take exponential time."""
         return finished(self._linear.search(text)) if self._linear else bool(self._original.search(text))
 
 
@@ -68,7 +68,13 @@ def _has_pattern(given: Any) -> bool:
 
 
 class FieldPattern:
-    """`operators` has `$regex` with its `$options`, or a compiled pattern. Raises ModelMismatch and InvalidRequest."""
+    """A regular expression that a filter applies to a field (P21). Raises ModelMismatch and InvalidRequest.
+
+    `operators` has `$regex` with its `$options`, which means what it means to the nodes, or a compiled pattern, which
+    means what Python finds with it. Below feature level 5 the nodes read that as PCRE, so they must also return the
+    strings where the two can differ. A new client doesn't know the level yet, so the filter has a placeholder for those
+    strings, which `remove_dialects` fills in.
+    """
 
     def __init__(self, field: FieldDescriptor, operators: Written) -> None:
         if not (field.is_untyped or is_text(field)):

@@ -35,7 +35,7 @@ class Written:
         return value
 
     def fields(self) -> dict[str, ModelField]:
-        """By the names that they have in the document."""
+        """The model's fields, by the names that they have in the document."""
         kind = type(self.unwrapped())
         fields = model_fields(kind).values() if is_model(kind) else ()
         return {each.stored_name: each for each in fields if each.stored_name in self.document}
@@ -69,7 +69,7 @@ class LoadedRecord:
         self._positions_by_array: dict[int, dict[int, int]] = {}
 
     def forget(self, steps: Sequence[ModelField]) -> None:
-        """The field at the end of the steps will be replaced as a whole, with any unknown fields in it."""
+        """Drops the stored field at the end of the steps, with any unknown fields in it, as it will be replaced."""
         remove_field(self._stored, steps)
 
     def store_excluded(self, steps: Sequence[ModelField], text: bytes) -> None:
@@ -98,7 +98,7 @@ class LoadedRecord:
         meant = self._as_read(result)
 
         def is_read_as_meant(text: bytes) -> bool:
-            """A validator that upgrades old records may misread a mix of old and new fields."""
+            """Whether the JSON loads as intended. A validator may misread a mix of old and new fields."""
             return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
 
         respelled = self._text(value, Overlay(find_stored=self._stored_positions, keeps_replaced=True))
@@ -107,7 +107,7 @@ class LoadedRecord:
         entries = index_entries(result)
 
         def is_faithful(text: bytes) -> bool:
-            """Queries and unique indexes must see the value that the application has written."""
+            """Whether the JSON also has the intended index entries, on which queries and unique indexes rely."""
             return index_entries(text) == entries and is_read_as_meant(text)
 
         if is_faithful(spared):
@@ -208,7 +208,7 @@ class Overlay:
         self.skipped: list[tuple[list[Any], int]] = []
         """The positions of the elements that the model does not load, each with the merged array that it is in."""
         self.spared: set[FieldPath] = set()
-        """The fields in which it has kept a stored form."""
+        """The fields whose stored form was kept."""
 
     def merged(self, stored: Any, old: Written, new: Written) -> Any:
         if stored == old.document or is_of_another_model(old.unwrapped(), new.unwrapped()):
@@ -244,7 +244,7 @@ class Overlay:
             has_past = sources and name in before
             key = spellings[name] if name in spellings and self._spare(new) else name
             result[key] = self.merged(stored[sources[0]], before[name], part) if has_past else part.document
-        # An earlier name of a field goes, or a program that reads only that would see an outdated value.
+        # An earlier name of a field goes, or an application that reads only that would see an outdated value.
         known = {*before, *result, *spellings.values(), *(name for each in fields.values() for name in each.names)}
         for name, member in stored.items():
             if name not in known:
@@ -279,7 +279,7 @@ class Overlay:
 
 
 def is_of_another_model(old: object, new: object) -> bool:
-    """The unknown fields of one member of a union do not belong to another one."""
+    """Whether two objects are of different models. The unknown fields of one union member don't belong to another."""
     return is_model(type(old)) and is_model(type(new)) and not isinstance(new, type(old))
 
 
@@ -331,7 +331,7 @@ def remove_field(document: Any, steps: Sequence[ModelField]) -> None:
 
 
 def set_field(document: Any, steps: Sequence[ModelField], member: Any) -> None:
-    """Does nothing if the document lacks the object that the field is in."""
+    """Sets a field in a document. Does nothing if the document lacks the field's parent object."""
     named = [each for each in steps if each.stored_name]
     if named and (parent := parent_in(document, named)) is not None:
         remove_field(document, named)

@@ -29,11 +29,11 @@ from .models import ModelMismatch, alternatives, has_serializer, is_model, path_
 ShardValue: TypeAlias = str | int | UUID | date | Enum
 
 TAG_BYTES_MAX = 256
-"""It leaves most of the longest key to the prefix and the program."""
+"""The longest hash tag. It leaves most of the longest key to the prefix and the application."""
 
 TAGGED = re.compile(rb"\{[^{}]+\}/")
 ESCAPES = str.maketrans({"%": "%25", "{": "%7B", "}": "%7D"})
-"""Stored keys have these, so they must never change."""
+"""The escapes in a tag. Stored keys contain them, so they must never change."""
 
 KINDS = (str, int, UUID, date)
 TEXT_FORMS: Mapping[type, Conversion] = {UUID: Conversion.UUID, date: Conversion.DATE}
@@ -110,7 +110,7 @@ def choices_of(kind: Any) -> list[Any]:
 
 
 def plain_kind(kind: type) -> type | None:
-    """Which of KINDS a class is. True equals 1, and a datetime has several texts.
+    """The type in KINDS that a class belongs to. None for bool (True equals 1) and datetime (it has many spellings).
 
     >>> plain_kind(int), plain_kind(bool), plain_kind(datetime)
     (<class 'int'>, None, None)
@@ -123,7 +123,7 @@ def plain_kind(kind: type) -> type | None:
 
 
 def text_of(value: Any) -> str:
-    """A subclass may print something else than it holds."""
+    """The string of a value, bypassing the methods of a subclass, which may print something else."""
     if isinstance(value, str):
         return str.__str__(value)
     if isinstance(value, int):
@@ -139,14 +139,14 @@ class CollectionKeys:
         self.key_type = key_type
         self.prefix = prefix
         self.indexed_prefix = prefix
-        """That of the indexes of the model."""
+        """The prefix of the model's indexes."""
 
     def whole(self, key: AnyKey) -> bytes:
-        """The key in the cluster for one that the program has given."""
+        """Converts a key of the application to the whole key in the cluster."""
         return self.prefix + self.key_type.stored(key)
 
     def own(self, whole_key: bytes) -> Any:
-        """The key that the program gets for one in the cluster."""
+        """Converts a whole key in the cluster to the key that the application gets."""
         text = whole_key.removeprefix(self.prefix)
         return text if self.key_type.kind is bytes else self.key_type.loaded(text, whole_key)
 
@@ -166,12 +166,12 @@ class CollectionKeys:
         return False
 
     def hash_tag(self, given: Text | None, selections: Iterable[tuple[str, object]]) -> Text | None:
-        """That of a query which has the option `given`, and selects in the fields with these paths."""
+        """The hash tag of a query, from its option `given` and its `selections` as pairs of a path and a selection."""
         return given
 
 
 class ShardedKeys(CollectionKeys):
-    """The keys under the prefix `root` with a shard key: those of one `tag`, or else all, which begin with theirs."""
+    """The keys under the prefix `root` with a shard key: those of the shard `tag`, or else all, each with its tag."""
 
     def __init__(
         self, *, model: type, root: bytes, key_type: KeyType, shard_key: ShardKey, tag: bytes | None = None
@@ -203,7 +203,7 @@ class ShardedKeys(CollectionKeys):
         return self.prefix + own
 
     def own(self, whole_key: bytes) -> Any:
-        """In the whole collection it has its shard, and so is bytes: two shards may each have the key 1."""
+        """The application's key. In the whole collection it is bytes with the tag, since two shards may share a key."""
         if self._tag is not None:
             return super().own(whole_key)
         if start := TAGGED.match(whole_key, len(self.root)):
@@ -224,7 +224,7 @@ class ShardedKeys(CollectionKeys):
         )
 
     def _check_is_untagged(self, key: bytes) -> None:
-        """Else a key from the whole collection would name another record in a shard, and a read would find none."""
+        """Refuses a key that has a tag. Within a shard it would name another record, and a read would find none."""
         if TAGGED.match(key):
             raise self._error(f"{format_key(key)} begins with a shard, but the keys within a shard are without it")
 
@@ -236,7 +236,7 @@ class ShardedKeys(CollectionKeys):
         return value
 
     def checked(self, whole_key: bytes, value: bytes) -> bytes:
-        # What a read will show decides, because a validator may have changed the program's object.
+        # What a read will show decides, because a validator may have changed the application's object.
         tag = self.shard_key.tag_of(load_model(self.model, value))
         if (place := self._with_tag(whole_key, tag)) != whole_key:
             raise self._error(

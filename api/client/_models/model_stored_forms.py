@@ -1,6 +1,6 @@
-"""Tells whether an operand is a value of the object, or what a serializer writes for one, if both have the same type.
+"""Decides whether an operand is a value of the object or a *stored form* (a serializer's output) of the same type.
 
-Version 0.3.0 has taken only the second, and its programs must select the same records. The model decides: "user:ann"
+Version 0.3.0 took only stored forms, and its applications must select the same records. The model decides: "user:ann"
 is a stored form if it loads as "ann", and is written as "user:ann" again. See docs/internals/query-execution.md.
 """
 
@@ -22,7 +22,7 @@ PARTIAL = frozenset({"$prefix", "$lt", "$lte", "$gt", "$gte"})
 """The operators whose operand need not be a whole value."""
 
 SPELLED = (date, UUID, Decimal)
-"""The types whose operand may be a text. Equal datetimes and equal Decimals can have different ones."""
+"""The types whose operand may be a string. Equal datetimes and equal Decimals can have different ones."""
 
 
 class Form(Enum):
@@ -33,7 +33,7 @@ class Form(Enum):
 
 
 def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
-    """For an operand that fits the type of the field. `relation` is its operator."""
+    """Classifies an operand that fits the type of the field. `relation` is its operator."""
     if not field.is_written_by_code or field.is_untyped:
         return Form.OBJECT
     if isinstance(given, list | tuple):
@@ -56,7 +56,7 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
 
 
 def _is_spelled_as_written(field: FieldDescriptor, relation: str, given: str) -> bool:
-    """A bound counts if the written texts have an order: they begin with their day, or are padded numbers."""
+    """Whether a string is spelled as the model writes it. A bound counts only if such strings are in order."""
     if relation not in PARTIAL or UUID in field.classes:
         return _is_written_back(field, given)
     if Decimal in field.classes:

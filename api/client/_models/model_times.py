@@ -1,4 +1,4 @@
-"""Notices where an index has the times of a model in another order than Python has. clock_gaps.py says why."""
+"""Detects where an index orders the times of a model differently from Python. clock_gaps.py explains why."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -22,7 +22,7 @@ ZonedField = tuple[FieldDescriptor, TimeZone]
 
 
 def selection_test(model: type, field: ModelIndexField, selection: Any) -> Test | None:
-    """What the objects must pass if the index may select others by these times. A range can also miss some."""
+    """A test for the objects if the index may select wrong ones by these times, or None. A range also warns."""
     if not any(has_nanoseconds(it) or gap_at(field.written.zone, clock_time(it)) for it in values_in([selection])):
         return None
     if isinstance(selection, Between):
@@ -37,7 +37,7 @@ def selection_test(model: type, field: ModelIndexField, selection: Any) -> Test 
 
 
 def ordering_times(model: type, index: ModelIndex, selection: object) -> list[ZonedField]:
-    """The fields with gaps by which the matches of a `find` are ordered."""
+    """The datetime fields that order the matches of a `find`, and whose zones skip hours."""
     given = dict(enumerate(selection)) if isinstance(selection, tuple) else {}
     return [
         (descriptor_at(model, field.names), zone)
@@ -47,7 +47,7 @@ def ordering_times(model: type, index: ModelIndex, selection: object) -> list[Zo
 
 
 def warn_of_order(fields: Sequence[ZonedField], page: Sequence[Match[Record]], *, has_later: bool) -> None:
-    """A skipped time is misplaced in the page, or belongs into it and stands among the later entries."""
+    """Warns if a skipped time is misplaced in the page, or may belong in it but be among the later entries."""
     for field, zone in fields:
         for match, shown in _clock_times(field, page):
             if (gap := gap_at(zone, shown)) and (gap.has(shown) or (has_later and match is page[-1])):
@@ -56,7 +56,7 @@ def warn_of_order(fields: Sequence[ZonedField], page: Sequence[Match[Record]], *
 
 
 def _clock_times(field: FieldDescriptor, page: Sequence[Match[Record]]) -> Iterator[tuple[Match[Record], datetime]]:
-    """As they are stored, so that no validator runs twice."""
+    """Yields the naive times in a page. It reads them as they are stored, so that no validator runs twice."""
     stored = list(product(*(map(paths.unescaped, step.names) for step in field.steps)))
     reader = FieldReader(stored)
     for match in page:

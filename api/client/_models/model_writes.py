@@ -1,4 +1,4 @@
-"""The one rule of all writes through a model (P18): what is stored loads as the object that the program meant.
+"""Enforces the rule of all writes through a model (P18): what is stored loads as the object that the caller meant.
 
 Nothing here knows which features of a library lose data. The text is loaded and compared with the object.
 """
@@ -35,7 +35,7 @@ UNTYPED = (Any, object, dict, list, tuple, set, frozenset)
 
 
 class ModelWriter:
-    """Makes the values of records from the objects of a `model`. Its methods raise ModelMismatch."""
+    """Encodes the objects of a `model` as the values of records. Its methods raise ModelMismatch."""
 
     def __init__(self, model: type, on_loss: OnLoss) -> None:
         if check_str("on_loss", on_loss) not in get_args(OnLoss):
@@ -101,7 +101,7 @@ class ModelWriter:
         return dict.fromkeys(unstable, "the model gives it a new value at each read")
 
     def _unexplained(self, loaded: Any, found: list[Difference], validated: Collection[Path]) -> list[Difference]:
-        """The differences that remain if the model converts and validates the program's values in Python."""
+        """The differences that remain if the model converts and validates the application's values in Python."""
         final, given = [], {}
         for each in found:
             is_validated = any(each.path[: len(path)] == path for path in validated)
@@ -112,7 +112,7 @@ class ModelWriter:
         return [*final, *differences(changed(loaded, given), loaded)]
 
     def _reason_or_error(self, loaded: Any, difference: Difference) -> str:
-        """Why the program may mean the loss. Without a reason it is an error, whose message has none of the values."""
+        """Returns why the loss may be intended. Otherwise raises an error, whose message has none of the values."""
         meant, found = type(difference.meant).__name__, type(difference.found).__name__
         reason = declared_loss(loaded, difference)
         if reason is not EXCLUDED and (problem := never_meant(difference.meant)):
@@ -139,7 +139,7 @@ EXCLUDED = "it is excluded"
 
 
 def declared_loss(loaded: Any, difference: Difference) -> str | None:
-    """What in the declaration of the model says that the value is not kept, if anything does."""
+    """The reason in the model's declaration why a value is not kept, if there is one."""
     reason = None
     within = type(loaded) if is_pydantic(type(loaded)) else None
     fields = [model_fields(type(owner), within).get(name) for owner, name in owners(loaded, difference.path)]
@@ -155,7 +155,7 @@ def declared_loss(loaded: Any, difference: Difference) -> str | None:
 
 
 def is_only_the_kind_of_array(difference: Difference) -> bool:
-    """As for a tuple in a field of type `Sequence`."""
+    """Whether only the sequence type differs, as for a tuple in a field of type `Sequence`."""
     meant, found = difference.meant, difference.found
     return isinstance(meant, SEQUENCES) and isinstance(found, SEQUENCES) and is_same(list(meant), list(found))
 
@@ -175,7 +175,7 @@ def owners(value: Any, path: Path) -> list[tuple[Any, str]]:
 
 
 def never_meant(value: Any) -> str | None:
-    """The problem if a value that does not come back has something that no program wants to have replaced."""
+    """Describes a secret or a non-finite float in a value, whose loss is never intended. None if there is none."""
     if hasattr(value, "get_secret_value"):
         return "a secret is written as asterisks: add a field_serializer that writes its value"
     if isinstance(value, float) and not math.isfinite(value):

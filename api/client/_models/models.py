@@ -2,7 +2,7 @@
 
 pydantic reads and writes a pydantic model with all that is in it, and msgspec all others. That includes a pydantic
 dataclass outside of a pydantic model, whose records have that form in every release. pydantic is imported only for a
-model that needs it, and then the program has already loaded it.
+model that needs it, and then the application has already loaded it.
 """
 
 import dataclasses
@@ -103,7 +103,7 @@ def cached_fields(model: Any, within: Any) -> Mapping[str, ModelField]:
 
 
 def current_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
-    """For callers that may run before the model's forward references are defined, and so must not fill the cache."""
+    """`model_fields` without the cache, for callers that may run before the model's forward references are defined."""
     if is_pydantic(model):
         model.model_rebuild()  # resolves forward references, if it has any left
         return {name: pydantic_field(model, name, each) for name, each in model.model_fields.items()}
@@ -127,7 +127,7 @@ def current_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
 
 @lru_cache(MODELS_CACHED_MAX)
 def computed_fields(model: Any) -> Mapping[str, ModelField]:
-    """Those of a pydantic model. They are no `model_fields`, because an object is not made of them."""
+    """The computed fields of a pydantic model. `model_fields` omits them, because an object is not made of them."""
     if not is_pydantic(model) or is_root_model(model):
         return {}
     model.model_rebuild()  # resolves the types
@@ -187,7 +187,7 @@ def pydantic_field(model: Any, name: str, field: Any) -> ModelField:
 
 
 def with_generated_alias(field: ModelField, within: Any) -> ModelField:
-    """A dataclass or a TypedDict has the configuration of the pydantic model around it, unless it has its own."""
+    """Applies the alias generator of a dataclass or a TypedDict: its own, or that of the enclosing pydantic model."""
     config = {} if within is None else getattr(field.owner, "__pydantic_config__", within.model_config)
     generator: Any = config.get("alias_generator")
     if hasattr(generator, "serialization_alias"):
@@ -290,7 +290,7 @@ def is_mapping(kind: Any) -> bool:
 
 
 def has_serializer(field: ModelField) -> bool:
-    """Whether code of the program writes the field."""
+    """Whether code of the application writes the field."""
     hooks = getattr(field.owner, "__pydantic_decorators__", None)
     if hooks is not None:
         named = [name for each in hooks.field_serializers.values() for name in each.info.fields]
@@ -356,7 +356,7 @@ def parsed(text: bytes) -> Any:
 
 
 def decoded_by_hook(kind: Any, value: object) -> Any:
-    """For the types that msgspec does not know. An object that a program has given needs no conversion."""
+    """The `dec_hook` for types that msgspec does not know. An object of the right type needs no conversion."""
     return value if isinstance(kind, type) and isinstance(value, kind) else validated_model(kind, value)
 
 
@@ -373,7 +373,7 @@ def unchecked_json(value: Any) -> bytes:
 
 
 def adopt_defaults(value: Any) -> None:
-    """msgspec leaves the defaults of a dataclass that it reads in the class, and then does not write those fields."""
+    """Copies a dataclass's defaults into its objects. msgspec leaves them in the class, and then doesn't write them."""
     inner: Iterable[Any] = ()
     if isinstance(value, msgspec.Struct):
         inner = msgspec.structs.astuple(value)
@@ -391,7 +391,7 @@ def adopt_defaults(value: Any) -> None:
 
 
 def encoded_by_hook(value: object) -> Any:
-    """msgspec knows no subclass of a builtin type. Its own `__str__` may say something else than it holds."""
+    """The `enc_hook` for pydantic models and subclasses of builtin types, whose own `__str__` it bypasses."""
     if isinstance(value, str):
         return str.__str__(value)
     if isinstance(value, int | float):
@@ -400,7 +400,7 @@ def encoded_by_hook(value: object) -> Any:
 
 
 def mismatch(model: type, error: Exception, path: str = "", key: bytes | None = None) -> ModelMismatch:
-    """The error for one of pydantic or msgspec about the whole model, or about the value of the field `path`."""
+    """Converts an error of pydantic or msgspec about the whole model, or about the value of the field `path`."""
     if hasattr(error, "errors"):
         first = error.errors()[0]
         problem, names = first["msg"], list(map(str, first["loc"]))

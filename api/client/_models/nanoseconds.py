@@ -14,19 +14,19 @@ TYPES_CACHED_MAX = 1_024
 
 _ROUNDED_UP = re.compile(r"(\.(?<=:[0-9]{2}\.)[0-9]{6})[5-9][0-9]*")
 rounds_up = re.compile(_ROUNDED_UP.pattern.encode()).search
-"""Whether JSON may have such a time."""
+"""Whether JSON may have a time that msgspec would round up."""
 
 _decode_outermost = msgspec.json.Decoder(dict[str, Raw] | list[Raw] | str).decode
 _type_of = lru_cache(TYPES_CACHED_MAX)(inspect.type_info)
 
 
 def json_to_microseconds(text: bytes, model: Any) -> bytes:
-    """Only where the model has a time: a `str` keeps all its digits. Raises ValueError."""
+    """Cuts off nanoseconds where the model has a datetime. A `str` keeps all its digits. Raises ValueError."""
     return msgspec.json.encode(_cut(Raw(text), _type_of(model)))
 
 
 def to_microseconds(value: object, annotation: Any) -> object:
-    """The same for what a program gives in place of JSON."""
+    """Like `json_to_microseconds`, for a Python value with the given annotation."""
     has_some = isinstance(value, str | list | dict) and _ROUNDED_UP.search(repr(value))
     return _cut(value, inspect.type_info(annotation)) if has_some else value
 

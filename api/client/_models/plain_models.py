@@ -1,7 +1,7 @@
-"""The list of shapes that the cluster may patch without the model. See docs/guide/models.md.
+"""Defines the *plain* models and fields, which the cluster may patch without the model. See docs/guide/models.md.
 
 The cluster knows nothing of models. It gets only changes whose result is the same as that of loading, changing and
-storing, whatever else the record has. A shape that is not listed here is not wrong, only slower.
+storing, whatever else the record has. Anything that is not listed here is patched by the client, which is only slower.
 """
 
 from collections.abc import Sequence
@@ -48,13 +48,13 @@ SETTINGS = frozenset(
         *("str_strip_whitespace", "str_max_length", "str_min_length", "title", "json_schema_extra"),
     }
 )
-"""Of a pydantic model."""
+"""The settings that a plain pydantic model may have."""
 
 METHODS = ("__init__", "model_validate_json", "model_dump_json", "__get_pydantic_core_schema__")
-"""A pydantic model must have inherited them from pydantic."""
+"""The methods that a plain pydantic model must not override."""
 
 AMOUNT_MAX = 2**63
-"""No number of such additions takes a float beyond its range, where it would not load."""
+"""The largest amount that the cluster adds. No number of such additions takes a float beyond its range."""
 
 
 def is_plain_path(steps: Sequence[ModelField]) -> bool:
@@ -72,7 +72,7 @@ def is_plain_path(steps: Sequence[ModelField]) -> bool:
 
 @lru_cache(MODELS_CACHED_MAX)
 def is_plain_model(model: Any) -> bool:
-    """Whether its fields are independent of each other. A nested model can't see them, so it may be of any kind."""
+    """Whether a model's fields are independent of each other. A nested model can't see them, so any is allowed."""
     if not is_model(model) or is_pydantic_dataclass(model) or hasattr(model, "__post_init__"):
         return False
     if is_pydantic(model) and not is_plain_pydantic_model(model):
@@ -112,7 +112,7 @@ def is_of_library(defined: Any) -> bool:
 
 
 def is_plain_sum(field: ModelField, amount: float | Decimal) -> bool:
-    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster."""
+    """Whether the cluster can add to a field: it has no constraints, and the model too counts a missing one as 0."""
     starts_at_zero = field.is_required or (type(field.default) in (int, float) and field.default == 0)
     return field.annotation in (int, float) and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
 

@@ -16,7 +16,7 @@ Opened = TypeVar("Opened")
 
 
 class ChannelPool(Generic[Opened]):
-    """`opened` has what `connect` returns for each address in use. A replaced channel closes after its last call."""
+    """The open channels by address, as `connect` returns them. A replaced channel closes after its last call."""
 
     def __init__(self, tls: ClientTls | None, connect: Callable[[str, ChannelTls | None], Opened]) -> None:
         self.tls = tls
@@ -63,7 +63,7 @@ class ChannelPool(Generic[Opened]):
 
 
 def is_name(address: str) -> bool:
-    """Whether the host of an address is resolved.
+    """Whether the host of an address is a DNS name rather than an IP address.
 
     >>> is_name("db-1:50051"), is_name("10.0.0.1:50051"), is_name("[::1]:50051")
     (True, False, False)

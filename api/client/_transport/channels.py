@@ -48,7 +48,7 @@ METHODS: Final[Mapping[type[Message], RemoteMethod]] = {
 """The methods by the type of their request."""
 
 PING_METHOD = RemoteMethod("/grpc.health.v1.Health/Check", Empty, is_stream=False)
-"""The event loop of every release answers this without a token. Only the arrival of the answer matters."""
+"""The health check, which every release answers without a token. Only the arrival of the answer matters."""
 
 now_s = system.now_s
 

@@ -1,4 +1,4 @@
-"""Where a client finds its cluster: in a URL, in environment variables, or in the file with contexts.
+"""Reads a client's connection settings from a URL, from environment variables, or from the file of named contexts.
 
 The command line uses the same file. See docs/reference/python.md.
 """
@@ -17,7 +17,7 @@ from .tls import Tls
 URL_SCHEME = "ringhold://"
 DEFAULT_ENDPOINT = "127.0.0.1:50051"
 SYSTEM_AUTHORITIES = "system"
-"""A value of `tls_ca_file`, as of PostgreSQL's `sslrootcert`."""
+"""The value of `tls_ca_file` that selects the system's CAs, as for PostgreSQL's `sslrootcert`."""
 
 FILE_BYTES_MAX = 1024 * 1024
 TOKEN_FILE_BYTES_MAX = 4_096
@@ -36,7 +36,7 @@ class ConnectionSettings:
 
     @property
     def tls(self) -> Tls | None:
-        """None if none of its files is set."""
+        """The TLS settings, or None if no TLS file is set."""
         if not (self.tls_ca_file or self.tls_cert_file or self.tls_key_file):
             return None
         authority = None if self.tls_ca_file == SYSTEM_AUTHORITIES else self.tls_ca_file
@@ -112,7 +112,7 @@ def url_settings(url: str) -> ConnectionSettings:
 
 
 def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:
-    """`config.toml` in the user's folder for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
+    """`config.toml` in the user's directory for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
     folder = Path(environment.get("XDG_CONFIG_HOME") or Path.home() / ".config")
     return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or folder / "ringhold" / "config.toml")
 
@@ -134,7 +134,7 @@ def read_context(name: str | None) -> dict[str, Any]:
 
 def read_contexts(path: Path) -> tuple[str | None, dict[str, dict[str, Any]]]:
     """The name of the default context, and the settings of all contexts. Raises InvalidRequest."""
-    import tomllib  # most programs have no such file, and it would slow down their start
+    import tomllib  # most applications have no such file, and it would slow down their start
 
     try:
         document = tomllib.loads(read_text(path, FILE_BYTES_MAX))
@@ -148,7 +148,7 @@ def read_contexts(path: Path) -> tuple[str | None, dict[str, dict[str, Any]]]:
 
 
 def settings_of(path: Path, name: str, settings: object) -> dict[str, Any]:
-    """The settings in one table. The names of files are relative to the folder of `path`."""
+    """The settings in one table. The names of files are relative to the directory of `path`."""
     known = {each.name for each in fields(ConnectionSettings)}
     if not isinstance(settings, dict) or not known.issuperset(settings):
         raise invalid(path, f"context {name!r} may have {', '.join(sorted(known))}")
@@ -164,7 +164,7 @@ def settings_of(path: Path, name: str, settings: object) -> dict[str, Any]:
 
 
 def home_expanded(path: Path, file: str) -> Path:
-    """The file that a context names, with the home folder in place of `~`. Raises InvalidRequest for unknown users."""
+    """Expands `~` in the name of a context's file. Raises InvalidRequest for unknown users."""
     try:
         return Path(file).expanduser()
     except RuntimeError as error:
@@ -172,7 +172,7 @@ def home_expanded(path: Path, file: str) -> Path:
 
 
 def read_text(path: Path, bytes_max: int) -> str:
-    """Raises InvalidRequest if the file can't be read or is too large."""
+    """Reads a small UTF-8 file. Raises InvalidRequest if it can't be read or is too large."""
     try:
         return read_plain_utf8(path, bytes_max).decode(errors="replace")
     except OSError as error:

@@ -1,6 +1,6 @@
 """Opens the direct connections of a client in the background, and keeps those that are not in use.
 
-No call ever waits for one: while there is none, it uses gRPC. So a port that is closed, silent or another program's
+No call ever waits for one: while there is none, it uses gRPC. So a port that is closed, silent or another application's
 costs a call nothing. Every change is a single operation on a list or a dictionary, so threads and signal handlers need
 no lock. See docs/internals/network.md, "Direct connections".
 """
@@ -32,11 +32,11 @@ PAUSE_S_MAX = 30.0
 """After a failure no connection to that node is opened for a time, which doubles with each failure in a row."""
 
 SOCKETS_MAX = 32
-"""To one node. Further threads use gRPC meanwhile."""
+"""The most connections to one node. Further threads use gRPC meanwhile."""
 
 KEPT_IDLE_S_MAX = 0.8 * IDLE_S_MAX
 KEPT_AGE_S_MAX = 0.8 * AGE_S_MAX
-"""The client gives a connection up before the node does, so that no request meets its end."""
+"""The client drops a connection before the node would, so that no request is sent as it closes."""
 
 
 @dataclass(slots=True)
@@ -50,7 +50,7 @@ class NodeSockets:
     paused_until: float = -inf
 
     def open_sockets(self) -> list[DirectSocket]:
-        """Also those in use."""
+        """The open connections, both idle and in use."""
         return [each for reference in self.opened if (each := reference()) is not None and not each.is_closed]
 
     def record_failure(self) -> None:
@@ -69,7 +69,7 @@ class NodeSockets:
 
 
 class DirectPool:
-    """The connections by the gRPC address of their node. One that was taken must be given back, or closed."""
+    """The direct connections by the gRPC address of their node. One that was taken must be given back, or closed."""
 
     def __init__(self, *, config: ClientConfig, routing: Routing, tls: ClientTls | None) -> None:
         is_switched_off = os.environ.get(SWITCH, "").lower() in {"0", "false", "no", "off"}
@@ -115,7 +115,7 @@ class DirectPool:
             sockets.close_idle()
 
     def record_failure(self, address: str, failed: DirectSocket) -> None:
-        """A connection was lost or is silent. The others probably are too, so the next attempt uses gRPC."""
+        """Records a lost or silent connection. The others probably are too, so the next attempt uses gRPC."""
         if (sockets := self._by_address.get(address)) is not None:
             if failed.has_answered:
                 sockets.failures = 0
@@ -129,7 +129,7 @@ class DirectPool:
             sockets.close_idle()
 
     def close(self) -> None:
-        """Also ends the calls of other threads."""
+        """Closes the pool, and also interrupts the calls of other threads."""
         self.end()
         for sockets in self._by_address.copy().values():
             for used in sockets.open_sockets():
@@ -161,7 +161,7 @@ class DirectPool:
                 sockets.opener.clear()
 
     def _open(self, address: str, node: KnownNode, sockets: NodeSockets) -> None:
-        """The certificate must be valid for the same host as with gRPC. After a failure the files are read again."""
+        """Opens a connection, checking the same host name as gRPC does. After a failure it rereads the TLS files."""
         config = self._config
         try:
             named, ip = split_ip(address)
@@ -185,7 +185,7 @@ class DirectPool:
 def open_at_any(
     targets: list[Address], node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, config: ClientConfig
 ) -> DirectSocket:
-    """Raises the error of the last address."""
+    """Connects to the first address that works. Raises the error of the last one."""
     *first, last = targets
     for target in first:
         with suppress(OSError, InvalidFrame):

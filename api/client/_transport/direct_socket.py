@@ -39,7 +39,7 @@ from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s
 
 READ_BYTES = 64 * KIB
-"""More than a record of TLS, so that OpenSSL keeps nothing that a poll of the socket would miss."""
+"""The size of a read. It exceeds a TLS record, so that OpenSSL buffers nothing that a poll would miss."""
 
 HELLO_BYTES_MAX = 64 * KIB
 RESPONSE_BYTES_MAX = 64 * MIB
@@ -57,7 +57,7 @@ class DirectSocket:
         self.is_encrypted = hasattr(connected, "cipher")  # gevent has an SSLSocket of its own
         self.reader = FrameReader(HELLO_BYTES_MAX)
         self.methods: Mapping[type, tuple[int, Any]] = {}
-        """By the type of a request: the number of its method, and what parses its response."""
+        """The number of each method and the parser of its response, by request type."""
         self.request_bytes_max = self.calls_max = 0
         self.last_number = 0
         self.has_answered = self.is_closed = False
@@ -83,7 +83,7 @@ class DirectSocket:
         self.reader.body_bytes_max = max(RESPONSE_BYTES_MAX, self._message_bytes_max)
 
     def request_frame(self, method: int, body: bytes, timeout_s: float, metadata: Metadata) -> bytes:
-        """The frame of the call with the next number, after that of its headers if they have changed."""
+        """Encodes the next request, preceded by a headers frame if the headers have changed."""
         self.last_number += 1
         timeout_ms = ceil(timeout_s * 1000) if timeout_s < TIMEOUT_MS_MAX // 1000 else TIMEOUT_MS_MAX
         frame = HEAD.pack(len(body), self.last_number, REQUEST, method, timeout_ms) + body
@@ -93,7 +93,7 @@ class DirectSocket:
         return frame if metadata == previous else encode_headers(metadata) + frame
 
     def event_of(self, kind: int, body: bytes, parse: Any) -> Event:
-        """What a RESPONSE or an ERROR says. Raises InvalidFrame."""
+        """Decodes a RESPONSE or an ERROR frame. Raises InvalidFrame."""
         try:
             if kind != RESPONSE:
                 error = from_status(Status.FromString(body))
@@ -111,7 +111,7 @@ class DirectSocket:
         return AttemptFailed(error)
 
     def write(self, unsent: bytes) -> bytes:
-        """Returns what was not written. TLS needs exactly that in the next call. Raises OSError."""
+        """Writes what fits, and returns the rest, which TLS needs unchanged in the next call. Raises OSError."""
         try:
             return unsent[self._socket.send(unsent) :]
         except WOULD_BLOCK:
@@ -141,13 +141,13 @@ class DirectSocket:
         return True
 
     def wait_readable(self, seconds: float) -> bool:
-        """Returns False after `seconds`. Raises OSError."""
+        """Waits for data, and returns False if none arrives within `seconds`. Raises OSError."""
         if self._poll is None:
             return bool(select.select([self.descriptor], [], [], seconds)[0])
         return bool(self._poll.poll(seconds * 1000))
 
     def wait_writable(self, seconds: float) -> None:
-        """Raises OSError."""
+        """Waits at most `seconds` until the socket can be written to. Raises OSError."""
         if self._poll is None:
             select.select([], [self.descriptor], [], seconds)
         else:
@@ -196,7 +196,7 @@ def open_direct(
 
 
 def first_frame(opened: DirectSocket, deadline: float) -> Frame:
-    """Raises OSError and InvalidFrame."""
+    """Waits for the node's hello frame. Raises OSError and InvalidFrame."""
     while (frame := opened.reader.take()) is None:
         if (left_s := deadline - now_s()) <= 0:
             raise TimeoutError("no hello came in time")
@@ -210,19 +210,19 @@ def no_answer() -> AttemptFailed:
 
 
 def connection_lost(cause: object) -> AttemptFailed:
-    """For a request that the node may have received."""
+    """The failure of a request that the node may have received."""
     return AttemptFailed(
         error_for(Reason.CONNECTION_LOST, f"the connection was lost before the answer arrived: {cause}")
     )
 
 
 def not_accepted(cause: object) -> AttemptFailed:
-    """For a request that the node has certainly not processed."""
+    """The failure of a request that the node has certainly not processed."""
     return AttemptFailed(
         error_for(Reason.NO_ENDPOINT, f"the connection ended before the node took the request: {cause}")
     )
 
 
 def is_of_the_connection(error: Exception) -> bool:
-    """False for a TimeoutError that a signal handler has raised to end the call. The system's have a number."""
+    """Whether an error comes from the connection, unlike a TimeoutError from a signal handler, which has no errno."""
     return not isinstance(error, OSError) or error.errno is not None or isinstance(error, ConnectionError)

@@ -41,7 +41,7 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class ClientTls:
-    """The contents of the files, and what connections need of them."""
+    """Loaded TLS settings: the contents of the files, and the objects that gRPC and direct connections need."""
 
     files: Tls
     contents: Contents = field(repr=False)
@@ -50,7 +50,7 @@ class ClientTls:
 
     @classmethod
     def load(cls, tls: Tls | bool) -> Self | None:
-        """None if `tls` is false. Raises InvalidRequest if the files can't be used, TypeError for another type."""
+        """Reads the files, or returns None for False. Raises InvalidRequest for unusable files, or TypeError."""
         if not isinstance(tls, Tls | bool):
             raise wrong_type("tls", "a Tls, True or False", tls)
         if tls is False:
@@ -66,7 +66,7 @@ class ClientTls:
         return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)), context)
 
     def changed(self) -> "ClientTls | None":
-        """The present contents of the files. None if they are the same, or can't be used."""
+        """Reloads the files if they have changed. Returns None if they are the same, or can't be used."""
         try:
             return None if read_contents(self.files) == self.contents else self.load(self.files)
         except (OSError, InvalidRequest):
@@ -87,7 +87,7 @@ def root_file(files: Tls) -> FilePath | None:
 
 
 def make_context(files: Tls) -> ssl.SSLContext:
-    """The same settings for Python's own TLS. Raises InvalidRequest if the files can't be used."""
+    """Builds the context for Python's own TLS. Raises InvalidRequest if the files can't be used."""
     if (files.cert_file is None) != (files.key_file is None):
         missing = "key_file" if files.key_file is None else "cert_file"
         raise unusable(f"a client's certificate and its key are used together: {missing} is missing")

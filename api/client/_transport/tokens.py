@@ -28,7 +28,7 @@ class TokenSupply:
         self._new_tokens_refused = 0
         self._failure: Exception | None = None
         self._combined: tuple[Metadata, Metadata, Metadata] = ((), (), ())
-        """The metadata of the last request, the credentials, and both. grpc.aio converts the same object only once."""
+        """The last request's metadata, the credentials, and both combined. grpc.aio converts one object only once."""
 
     def authorize(self, send: SendRequest) -> SendRequest | AttemptFailed:
         """The request with the token. If a token can't be fetched, the last one is used for as long as it is valid."""
@@ -64,7 +64,7 @@ class TokenSupply:
         try:
             if (token := check_token(self._fetch())) is None:
                 raise wrong_type("token", "a str, or a plain function that returns one", token)
-        except Exception as error:  # of the program's function. Raised from here, it would hide an unknown outcome.
+        except Exception as error:  # if raised from here, the function's error would hide an unknown outcome
             self._failure = error
         else:
             self._credentials, self._failure = credentials(token), None
