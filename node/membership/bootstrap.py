@@ -7,13 +7,14 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ...gossip.core.member import Member
+from ...gossip.core.member import Member, MemberState
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport, OtherCluster
 from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import initial_topology
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
 from ..context import NodeSettings
+from ..own_records.starts import ProcessIncarnation
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -26,8 +27,8 @@ from .formation import (
     Wait,
     decide,
     decide_after_engine_loss,
+    hash_of_seeds,
 )
-from .identity import formation_state
 
 REQUEST_TIMEOUT_S = 0.5
 RETRY_S_MIN = 0.03
@@ -301,3 +302,31 @@ def reason_not_to_join(own: FormationState, topology: Topology) -> str:
             f"DEAD or LEFT for a while, or after `ringhold node remove {own.node.name}`"
         )
     return f"the cluster {name} has removed this node" if node.state is NodeState.REMOVED else ""
+
+
+def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationState:
+    """What this node answers to nodes that are looking for a cluster."""
+    return FormationState(
+        node=settings.node,
+        cluster=settings.cluster,
+        cluster_id=store.cluster_id,
+        epoch=store.current.epoch if store.current else 0,
+        bootstrap_expect=0 if store.rebuilt_engine else settings.bootstrap_expect,
+        partitions=settings.partitions,
+        replication_factor=settings.replication_factor,
+        seeds=hash_of_seeds(settings.seeds),
+        feature_level_max=settings.feature_level_max,
+        processes=settings.processes,
+    )
+
+
+def own_member(settings: NodeSettings, process: ProcessIncarnation, store: TopologyStore) -> Member:
+    """This node as a gossip member."""
+    return Member(
+        node=settings.node,
+        generation=process.generation,
+        nonce=process.nonce,
+        incarnation=1,
+        state=MemberState.ALIVE,
+        topology_epoch=store.current.epoch if store.current else 0,
+    )

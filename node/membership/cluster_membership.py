@@ -1,6 +1,6 @@
 """Builds the parts that know which nodes there are, and stops the node if others know it better than its disk does."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from ...api._internal.proximity import Proximity
@@ -15,17 +15,16 @@ from ...ring.topology import NodeRecord, NodeState, Topology
 from ..context import NodeContext
 from ..own_records.known_members import KnownMembers, load_known_members
 from ..own_records.reported_positions import ReportedPosition, ReportedPositions
-from ..own_records.starts import ProcessIncarnation, load_starts, save_start
-from ..peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, nonce_with_checksum
+from ..own_records.starts import ProcessIncarnation, earlier_start, load_starts, save_start
+from ..peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, lacks_reported, nonce_with_checksum
 from ..peers.transport import PeerAddress
 from ..runtime.histogram import Histogram
+from ..storage.checksums import Damaged
 from ..storage.replica_records import hosted_groups
 from ..storage.sequenced import EngineProgress
-from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
-from .disk_reports import GossipedPositions, decode_report
+from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap, own_member
 from .feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
 from .gossip_refusal_log import GossipRefusalLog
-from .identity import own_member
 from .identity_conflict import conflict_with_member, conflict_with_reported_position
 from .topology_follower import TopologyFollower
 
@@ -37,6 +36,42 @@ clients elsewhere, and needs the links for the requests that it has accepted."""
 @dataclass(frozen=True, slots=True)
 class PeerDeparted:
     """`peer_addresses` no longer includes a decommissioned node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GossipedPositions:
+    """Lets gossip check, as a hello does, that a new process's disk has what its node has reported (`DiskReports`).
+
+    Otherwise any copy of a disk with a higher generation could take a node's place. `starts` are the starts before the
+    process `own`. See docs/internals/network.md, "Old and copied disks".
+    """
+
+    node_id: str
+    own: ProcessIncarnation
+    starts: Sequence[ProcessIncarnation]
+    progress: EngineProgress
+    reported: ReportedPositions
+
+    def report_for(self, member: Member) -> str:
+        reported = self.reported.get(member.node.id)
+        if member.node.id == self.node_id:
+            reported = ReportedPosition.of_own_engine(self.node_id, *self.own[:2], self.progress.synced)
+        if reported is None or (reported.generation, reported.nonce) == member.process_incarnation:
+            return ""
+        return reported.encode().hex()
+
+    def lacks(self, report: str) -> bool:
+        try:
+            reported = decode_report(report)
+        except (ValueError, Damaged):  # no process has made this report
+            return False
+        start = earlier_start(self.starts, self.own, reported.generation)
+        return lacks_reported(self.node_id, self.own, start, reported)
+
+
+def decode_report(report: str) -> ReportedPosition:
+    """Raises ValueError and Damaged."""
+    return ReportedPosition.decode(bytes.fromhex(report))
 
 
 class ClusterMembership:

@@ -15,8 +15,9 @@ from an outdated process is refused before anything else is read.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, contextmanager, nullcontext, suppress
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 
 import grpc
@@ -24,7 +25,7 @@ from aiohttp import ClientSession
 from aiohttp.web import RouteDef
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.channels import raise_if_cancelled
+from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled, reconnection
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
 from ...gossip.cluster_secrets import NotAuthenticated
 from ..raft.validation import InvalidMessage, check_heartbeat
@@ -33,8 +34,7 @@ from .authentication import Authenticator, Opening
 from .dial_log import DialLog
 from .grpc_snapshots import SnapshotSenders, fetch_chunks
 from .incarnations import Incarnations, incarnation_of, reason_why_impossible
-from .peer_channel import PeerChannel
-from .peer_methods import PeerMethod, peer_service
+from .peer_methods import ByteCall, PeerMethod, call_peer, peer_service
 from .raft_websocket import CLOSE_S_MAX, RaftWebSocket, connect, make_client_session, raft_route
 from .streams import (
     STREAM_ERRORS,
@@ -65,6 +65,15 @@ RETRY_S_MIN = 0.05
 RETRY_S_MAX = 1.0
 HELLO_TIMEOUT_S = 2.0
 
+CHANNEL_OPTIONS = (
+    *keepalive(5.0, 3.0),
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.max_send_message_length", -1),
+    ("grpc.max_receive_message_length", -1),
+    *reconnection(connect_timeout_s=5.0, pause_s_max=1.0),  # the timeout of the hello ends an attempt earlier
+    ("grpc.use_local_subchannel_pool", 1),
+)
+
 
 class HelloRefused(Exception):
     """The hello of a peer is not acceptable. The message says why."""
@@ -94,6 +103,36 @@ async def end_after_tether(tether: ByteStream, stream: PeerStream[Message]) -> N
         await asyncio.sleep(CLOSE_S_MAX)
     finally:
         stream.ended.set()
+
+
+class PeerChannel:
+    """The channel that the gRPC streams to a peer share. It is created again whenever all of them have ended.
+
+    A gRPC channel keeps its connection even if the peer's name resolves to another machine by now. That machine would
+    refuse all streams. A new channel resolves the name again, and uses the newest certificate.
+    """
+
+    def __init__(self, tls: Callable[[], ChannelTls | None]) -> None:
+        self._tls = tls
+        self._channels: dict[str, grpc.aio.Channel] = {}
+        """By target. There are two while one stream has found the peer at a new address, and the other not yet."""
+        self._open_streams: Counter[str] = Counter()
+
+    @asynccontextmanager
+    async def stream(self, method: PeerMethod, target: str) -> AsyncIterator[ByteCall]:
+        """A call that is cancelled when the block ends."""
+        if target not in self._channels:
+            self._channels[target] = open_async_channel(target, CHANNEL_OPTIONS, tls=self._tls())
+        self._open_streams[target] += 1
+        call = call_peer(self._channels[target], method)
+        try:
+            yield call
+        finally:
+            call.cancel()
+            self._open_streams[target] -= 1
+            if not self._open_streams[target]:
+                del self._open_streams[target]
+                await self._channels.pop(target).close()
 
 
 class NetworkTransport:

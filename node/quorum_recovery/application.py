@@ -5,8 +5,11 @@ written. docs/internals/cluster.md lists what is written, and why the surviving 
 """
 
 import secrets
+from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
+from ...api._internal.host.durability import write_durably
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP
 from ..datadir.verification import accept_engine, stage_accepted_position
@@ -26,9 +29,12 @@ from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replica_record
 from ..storage.sequenced import load_position
 from ..storage.synced_position import new_engine_id
+from .documents import MalformedDocument, decode_document, encode_document
 from .inspection import StoppedNode, UnusableFolder, inspect_node
 from .modes import set_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan, ReplicaTask
+
+PLAN_FILE = "recovery-plan.json"
 
 
 def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
@@ -166,3 +172,40 @@ def _stage_removal(group: int, batch: WriteBatch) -> None:
 
 def _stage_tombstone(group: int, replica_id: int, batch: WriteBatch) -> None:
     put_replica_record(batch, group, stored.ReplicaRecord(status=GONE, replica_id=replica_id, reason=RECOVERY_REASON))
+
+
+def store_plan(nodes: Sequence[StoppedNode], plan: RecoveryPlan) -> None:
+    """Store the plan durably in all directories before applying it, so that a crash can be resumed. Raises OSError."""
+    for node in nodes:
+        write_durably(_plan_path(node), encode_document(plan))
+
+
+def delete_plan(nodes: Sequence[StoppedNode]) -> None:
+    """Delete the stored plan. Call this after the plan was applied to all nodes."""
+    for node in nodes:
+        _plan_path(node).unlink(missing_ok=True)
+
+
+def find_unfinished_plan(nodes: Sequence[StoppedNode]) -> RecoveryPlan | None:
+    """The plan that was applied to only some of the nodes, or None. Raises UnusableFolder if a plan is damaged."""
+    plans = [plan for plan in map(_read_plan, nodes) if plan is not None]
+    return next((plan for plan in plans if _is_unfinished(plan, nodes)), None)
+
+
+def _is_unfinished(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> bool:
+    done = [node.identity.cluster_id == plan.cluster_id for node in nodes]
+    started = [node.topology.cluster_id == plan.cluster_id for node in nodes]
+    return any(started) and not all(done)
+
+
+def _read_plan(node: StoppedNode) -> RecoveryPlan | None:
+    try:
+        return decode_document(RecoveryPlan, _plan_path(node).read_bytes())
+    except FileNotFoundError:
+        return None
+    except MalformedDocument as error:
+        raise UnusableFolder(f"{_plan_path(node)} can't be read: {error}") from error
+
+
+def _plan_path(node: StoppedNode) -> Path:
+    return node.folder.path / PLAN_FILE

@@ -27,8 +27,6 @@ from typing import NamedTuple
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from .catch_up import CatchUpWindow
 from .configuration import Configuration
-from .link_offers import LinkOffers
-from .patience import Patience
 
 HEARTBEAT_INTERVAL_S = 0.15
 """Must be well below `SUPPORT_S`. A lower value renews leases sooner, and costs more messages."""
@@ -51,6 +49,22 @@ RESPONSE_S_MAX = 30.0
 
 SENT_HEARTBEATS_MAX = 64
 EPOCH_BITS = 32
+
+ASSUMED_BYTES_PER_S = 800_000
+"""The required minimum of 10 Mbit/s carries this with room to spare, so it needs no test."""
+
+
+LATE_S_MIN = 0.15
+"""A shorter delay of a timer does not endanger any timeout."""
+
+ROUND_TRIP_S = 0.3
+"""Two intervals of heartbeats: within them each side has received one and has answered it."""
+
+PATIENT_S_MAX = 1.0
+"""How long one delay is made up for. Higher: a node that was paused takes part in elections later."""
+
+OVERDUE_S_MAX = 5.0
+"""A process that is always late still acts after this time."""
 
 
 class LinkState(Enum):
@@ -104,6 +118,56 @@ class DiskRoom(NamedTuple):
 
 UNKNOWN_ROOM = DiskRoom(2**63, 2**63)
 """Nothing is refused for a disk that has not been measured, or whose node has a release that does not report it."""
+
+
+class LinkOffers:
+    """The bandwidth that preferred leaders would need, as heartbeats report it (rebalance/link_trial.py).
+
+    An *offer* is the bytes per second that a node sends as the leader of groups which a peer should lead.
+    """
+
+    def __init__(self) -> None:
+        self.sent: dict[str, int] = {}
+        self.received: dict[str, int] = {}
+        self.is_proven = False
+        """Whether this node's link has sufficed for its offers, since it started or was last found slow."""
+        self.needs_test = False
+        """Stays set when an offer drops, because a group's next leader takes a while to measure its reads."""
+        self.peers_needing_test: set[str] = set()
+
+    def receive(self, peer: str, heartbeat: Heartbeat) -> None:
+        self.received[peer] = heartbeat.offered_bytes_per_s
+        if not self.is_proven and sum(self.received.values()) > ASSUMED_BYTES_PER_S:
+            self.needs_test = True
+        if heartbeat.needs_link_test:
+            self.peers_needing_test.add(peer)
+        else:
+            self.peers_needing_test.discard(peer)
+
+
+class Patience:
+    """Extends the timeouts that replace leaders after this process has been delayed (P13).
+
+    A process that has not run has not read its sockets either, so the silence of its peers proves nothing yet. Leases
+    do not depend on this. See docs/internals/consensus.md#cpu-starvation.
+
+    >>> patience = Patience()
+    >>> patience.record_delay(2.0, now=10.0)
+    >>> patience.has_expired(9.0, now=10.5), patience.has_expired(9.0, now=11.0), patience.has_expired(5.0, now=10.5)
+    (False, True, True)
+    """
+
+    def __init__(self) -> None:
+        self._until = -inf
+
+    def record_delay(self, late_s: float, now: float) -> None:
+        """A timer has fired this much too late."""
+        if late_s >= LATE_S_MIN:
+            self._until = max(self._until, now + min(PATIENT_S_MAX, ROUND_TRIP_S + 2 * late_s))
+
+    def has_expired(self, due_at: float, now: float) -> bool:
+        """Whether to act on a timeout that ends at `due_at`."""
+        return now >= due_at and (now >= self._until or now >= due_at + OVERDUE_S_MAX)
 
 
 class Support:

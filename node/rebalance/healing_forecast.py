@@ -11,9 +11,8 @@ from ...ring.topology import InvalidTopology, NodeRecord, Topology
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .healing_rules import Evidence, Obstacle, WaitReason, names, vacated_with_room
-from .hosts import Host, host_in
 from .rebalancer import CollectedPlacements, PlacementCollector
-from .room import GROWTH_FACTOR
+from .room import GROWTH_FACTOR, Host, host_in
 from .topology_changes import RunInThread, TopologyChanges
 
 INTERVAL_S = 15.0

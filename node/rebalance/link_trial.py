@@ -10,7 +10,7 @@ from ...ring.topology import NodeState
 from ..context import NodeContext
 from ..peers.bandwidth import can_send
 from ..peers.exchange import Exchange
-from ..raft.link_offers import ASSUMED_BYTES_PER_S
+from ..raft.support import ASSUMED_BYTES_PER_S
 from ..replication.link_health import BACKOFF_S_MIN
 from ..replication.replication import Replication
 from ..snapshots.installation import InstallCounts

@@ -7,8 +7,8 @@ from typing import TypeAlias
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
-from .hosts import Host, host_in
 from .rebalancer import CollectedPlacements
+from .room import Host, host_in
 from .steps import Placement
 
 Copies: TypeAlias = Mapping[tuple[str, int], CopyState]

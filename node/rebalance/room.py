@@ -8,14 +8,27 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from math import ceil
+from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport
 from ...ring.topology import Topology
 from ..replication.replica_sizes import size_on
-from .hosts import Host, host_in
 
 GROWTH_FACTOR = 1.25
 """A move asks for this much of a replica's size. The size is an estimate, and the replica gets a log and more rows."""
+
+
+class Host(NamedTuple):
+    """A machine, whose nodes fail together and are taken to share a disk. Hosts of two zones may have the same name."""
+
+    zone: str
+    name: str
+
+
+def host_in(topology: Topology, node_id: str) -> Host:
+    """The host of a node. A node that the topology does not know counts as a host of its own."""
+    node = topology.node(node_id)
+    return Host("", node_id) if node is None else Host(node.zone, node.host)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,8 +19,8 @@ from ..raft.standing import Standing
 from ..replication.pacer import FACTOR_MIN
 from ..replication.replication import Replication
 from ..snapshots import table_walk
-from ..snapshots.export_policy import may_begin_export
 from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
+from ..snapshots.source import may_begin_export
 
 INTERVAL_S = 4.0
 """The speed of a replay is measured over this time."""

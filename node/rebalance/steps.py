@@ -13,8 +13,7 @@ from functools import partial
 
 from ...ring.topology import Topology
 from ..replication.spread import Spread
-from .hosts import Host, host_in
-from .room import CopyRoom
+from .room import CopyRoom, Host, host_in
 
 COPIES_PER_TARGET_MAX = 4
 """Learners on one node at a time. With more, snapshots wait for the node's installer. With fewer, the installer is idle

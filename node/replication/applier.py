@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, groupby
 from typing import NamedTuple, TypeAlias
 
@@ -14,16 +15,22 @@ from ..runtime.clock import Clock
 from ..runtime.slices import COMMANDS_S_MAX, Slice
 from ..statemachine.contract import StateMachine, UnknownCommand
 from ..statemachine.cost import SLICE_WORK_MAX
+from ..statemachine.index_rows import changed_index_keys
+from ..statemachine.records import RecordStateMachine
 from ..statemachine.staged import StagedBatch
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
+from ..storage.warming import Warming
 from .pending import PendingCommand
 from .raft_storage import delete_compacted
 from .tallies import Tallies
 
 EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
 """Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""
+
+WARMED_BYTES_MAX = 16 * 1024 * 1024
+"""The write cycle waits for no more than this. Such large records are applied in many cycles anyway."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,3 +315,25 @@ def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure
         if each.group in pending:
             pending[each.group] += each.committed.pending
     return [FailedGroup(group, failures[group], commands) for group, commands in pending.items()]
+
+
+async def warm_entries(engine: Engine, warming: Warming, entries: Sequence[EntryToApply]) -> bool:
+    """Prefetch the outcomes, records and perhaps index rows that a slice of entries will read and change.
+
+    Returns whether it has waited, which it does only for rows that are not cached. Raises EngineFailed.
+    """
+    keys: list[bytes] = []
+    contents: dict[bytes, bytes] = {}
+    built: dict[bytes, bytes] = {}
+    for each in entries:
+        keys += each.reads
+        if each.reads and isinstance(each.state_machine, RecordStateMachine):  # an unknown command has no reads
+            entry = each.committed.entry
+            contents |= each.state_machine.expected_contents(entry.index, entry.content)
+            if engine.is_one_tree:
+                built |= each.state_machine.built_entries(entry.index, entry.content)
+    further = partial(changed_index_keys, contents, built) if engine.is_one_tree else None
+    cold_keys = warming.cold_keys([*(key for key in keys if key not in contents), *contents], further)
+    if cold_keys:
+        await engine.warm(cold_keys, further, WARMED_BYTES_MAX)
+    return bool(cold_keys)

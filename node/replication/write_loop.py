@@ -42,9 +42,8 @@ from ..statemachine.cost import stored_bytes
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
 from ..storage.warming import Warming
-from .applier import AppliedEntry, Applier, EntryToApply
+from .applier import AppliedEntry, Applier, EntryToApply, warm_entries
 from .commit_stages import EntryTimer
-from .entry_warming import warm_entries
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
 from .raft_storage import put_writes

@@ -24,11 +24,10 @@ from ..storage.replica_records import INSTALLING
 from ..storage.tables import TableFailed
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
-from .progress import describe_copy
+from .progress import TransferLog, describe_copy
 from .source import COPY_KEEP_S
 from .table_receiver import SYNC_S_MAX, TableReceiver
 from .throttle import SnapshotThrottle
-from .transfer_log import TransferLog
 
 INSTALLS_MAX = 2
 """Installations that run at the same time on a node. Other groups wait, except in `run_repairs`."""

@@ -1,8 +1,10 @@
-"""Says how far a copy is, and whether it is stalled, for the status, the health and the metrics alike. Pure."""
+"""Reports snapshot transfers: their progress and stalls for the status, health and metrics, and their log events."""
 
+from collections.abc import Callable
 from math import ceil
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ..runtime.events import EventLog
 from .installation import HoldReason, Installation, Obstacle, SnapshotNeed
 
 HELD_S = 5.0
@@ -51,3 +53,32 @@ def obstacle_of(need: SnapshotNeed, running: Installation | None, now: float) ->
     if running is None and now - need.offered_at >= HELD_S:
         return Obstacle(HoldReason.NO_LEADER, "no leader offers a snapshot")
     return need.obstacle or Obstacle(HoldReason.NO_DATA, "it waits for its source or for the rate limit")
+
+
+class TransferLog:
+    """Logs the transfers that the node named `target` receives. `name_of` returns the name for a node id."""
+
+    def __init__(self, *, log: EventLog, warn: EventLog, target: str, name_of: Callable[[str], str]) -> None:
+        self._log = log
+        self._warn = warn
+        self._target = target
+        self._name_of = name_of
+
+    def started(self, transfer: Installation, index: int) -> None:
+        names = {"source_name": self._name_of(transfer.source), "target_name": self._target}
+        figures = {"replica": transfer.replica_id, "source": transfer.source, "index": index}
+        self._log("snapshot_started", group=transfer.group, **names, **figures)
+
+    def completed(self, transfer: Installation, duration_s: float) -> None:
+        names = {"source_name": self._name_of(transfer.source), "target_name": self._target}
+        figures = {"source": transfer.source, "rows": transfer.rows, "bytes": transfer.bytes, "tables": transfer.tables}
+        self._log("snapshot_completed", group=transfer.group, **names, **figures, duration_s=round(duration_s, 3))
+
+    def aborted(self, transfer: Installation, reason: str) -> None:
+        names = {"source_name": self._name_of(transfer.source), "target_name": self._target}
+        figures = {"source": transfer.source, "rows": transfer.rows}
+        self._warn("snapshot_aborted", group=transfer.group, **names, **figures, reason=reason)
+
+    def outrun(self, transfer: Installation) -> None:
+        names = {"source_name": self._name_of(transfer.source), "target_name": self._target}
+        self._warn("snapshot_outrun", group=transfer.group, **names, remedy=OUTRUN_REMEDY)

@@ -8,9 +8,9 @@ from ..context import NodeContext
 from ..replication.pacer import Job
 from ..replication.replication import Replication
 from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller
+from .progress import TransferLog
 from .source import SnapshotSource
 from .throttle import SnapshotThrottle
-from .transfer_log import TransferLog
 
 
 class Snapshots:

@@ -13,18 +13,19 @@ from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
-from ..statemachine.contract import StateMachine
+from ..statemachine.contract import StateMachine, load_state
 from ..storage.checksums import Damaged
-from ..storage.engine import ViewClosed, WriteBatch
+from ..storage.engine import EngineView, ViewClosed, WriteBatch
+from ..storage.keyspace import state_key
 from . import table_walk
 from .brake import Brake
-from .export_policy import has_room_for_checkpoints, may_begin_export
+from .chunks import SnapshotRows, make_chunk
 from .live_copy import LiveCopy
 from .precedence import Precedence
 from .race import Race
+from .table_receiver import SYNC_S_MAX
 from .table_walk import TableWalk
 from .throttle import SnapshotThrottle
-from .view_copy import ViewCopy
 
 STREAMS_MAX = 4
 """Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
@@ -43,6 +44,46 @@ of one while commands are delayed. The limit on bytes alone would hardly slow a 
 
 PART_POLL_S = 0.08
 """The child process can write several parts of a table ahead, so it does not wait for this."""
+
+EXPORT_BACKLOG_MAX = 0.25
+"""Each checkpoint adds up to two files to level 0. Leaders reject commands at twice this backlog."""
+
+
+class ViewCopy:
+    """A snapshot transfer from one engine view, which it owns, for targets of version 0.3.0 and earlier.
+
+    It sends the state at its beginning. It fails if the engine closes the view, or the leader compacts the log after
+    it, before the last chunk. See docs/operate/upgrade-older.md.
+    """
+
+    def __init__(self, *, copy_id: int, group: int, view: EngineView) -> None:
+        self._id = copy_id
+        self._group = group
+        self._view = view
+        self._walk = SnapshotRows(group=group, reader=view)
+        self._checksum = 0
+        self.applied_index = -1
+        """Of the view; known from the first chunk on."""
+
+    def next_chunk(self) -> SnapshotChunk:
+        """Raises Damaged and ViewClosed."""
+        state = b""
+        if self.applied_index < 0:
+            self.applied_index = load_state(self._view, self._group).applied_index
+            state = self._view.get(state_key(self._group)) or b""
+        rows = self._walk.next_rows()
+        chunk = make_chunk(self._id, rows, self._checksum, state=state, is_last=self._walk.is_at_end)
+        self._checksum = chunk.checksum
+        return chunk
+
+    def rewind(self, request: SnapshotRequest) -> bool:
+        """Continue after the last chunk that the target has. False if it names none."""
+        self._walk = SnapshotRows(group=self._group, reader=self._view, after_key=request.after_key)
+        self._checksum = request.after_checksum
+        return bool(request.after_key)
+
+    def close(self) -> None:
+        self._view.close()
 
 
 @dataclass(eq=False)
@@ -289,3 +330,22 @@ class SnapshotSource:
         served.brake.reset()
         if not self._copies:
             self._write_loop.observe_batch = None
+
+
+def has_room_for_checkpoints(replication: Replication) -> bool:
+    """Whether the disk reserve is still met if the next compaction frees nothing, because its inputs are pinned.
+
+    The files that are pinned already are missing from the free space.
+    """
+    pinned_next_bytes = replication.replica_set.engine.compaction_space().usual_bytes
+    return replication.admission.reserve.bytes_above(100) >= pinned_next_bytes
+
+
+def may_begin_export(replication: Replication, group: int) -> bool:
+    """Whether this node can afford a checkpoint to export table files from (docs/internals/storage.md)."""
+    replica = replication.replica_set.replicas.get(group)
+    if replica is None or replica.support.best_sync_s > SYNC_S_MAX:
+        return False
+    return replication.replica_set.engine.compaction_backlog() < EXPORT_BACKLOG_MAX and has_room_for_checkpoints(
+        replication
+    )

@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft import catch_up
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.rebalance import snapshot_advice
-from ringhold.node.snapshots import export_policy, installer, table_walk
+from ringhold.node.snapshots import installer, source, table_walk
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -35,7 +35,7 @@ def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytes
     monkeypatch.setattr(machines, "HAS_TABLES", True)
     monkeypatch.setattr(table_walk, "REPLICA_BYTES_MIN", 4 * MIB if obstacle == "no table files" else 0)
     monkeypatch.setattr(installer, "SYNC_S_MAX", 1.0)
-    monkeypatch.setattr(export_policy, "SYNC_S_MAX", 1.0)
+    monkeypatch.setattr(source, "SYNC_S_MAX", 1.0)
     monkeypatch.setattr(catch_up, "WINDOW_MESSAGES", 1)
     monkeypatch.setattr(snapshot_advice, "INTERVAL_S", 1.0)
     monkeypatch.setattr(snapshot_advice, "REPLAY_S_MIN", 1.0)

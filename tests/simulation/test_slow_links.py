@@ -23,7 +23,7 @@ from ringhold.node.node import RunningNode
 from ringhold.node.peers.transport import SnapshotRefused
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.replication import link_health
-from ringhold.node.replication.traffic import Traffic
+from ringhold.node.replication.leader_transfer import Traffic
 from ringhold.node.snapshots import installer, race, snapshots, source
 from ringhold.node.snapshots.precedence import Precedence
 from ringhold.ring.hashing import partition_of

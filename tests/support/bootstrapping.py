@@ -12,9 +12,8 @@ from support.node_settings import node_settings
 
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.ports import FakeGossipTransport, GossipRequestFailed, RequestHandler
-from ringhold.node.membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap
+from ringhold.node.membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap, formation_state
 from ringhold.node.membership.formation import FormationState
-from ringhold.node.membership.identity import formation_state
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor

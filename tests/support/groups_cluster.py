@@ -20,9 +20,9 @@ from ringhold.node.replication.pacer import Job
 from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots.installer import SnapshotInstaller
+from ringhold.node.snapshots.progress import TransferLog
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
-from ringhold.node.snapshots.transfer_log import TransferLog
 from ringhold.node.statemachine.contract import initial_state
 from ringhold.node.statemachine.topology import stage_initial_system_group
 from ringhold.node.storage.engine import WriteBatch

@@ -62,8 +62,8 @@ def recover(
         return
     if not data_dir:
         raise UsageError("give --data-dir for each surviving node (see `ringhold recover --help`)")
+    from ...quorum_recovery.application import delete_plan, find_unfinished_plan, store_plan
     from ...quorum_recovery.inspection import inspect_node
-    from ...quorum_recovery.unfinished import delete_plan, find_unfinished_plan, store_plan
     from ..recovering import (
         apply_to_nodes,
         confirm,

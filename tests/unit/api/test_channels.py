@@ -19,7 +19,7 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits
 from ringhold.node.config import GrpcImplementation
-from ringhold.node.peers import grpc_snapshots, peer_channel, raft_websocket
+from ringhold.node.peers import grpc_snapshots, network_transport, raft_websocket
 from ringhold.node.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
 from ringhold.node.process.servers import make_grpc_server
 
@@ -180,7 +180,7 @@ async def test_all_channels_and_servers_detect_dead_connections_within_seconds()
         tasks.create_task(server_notices("nghttp2"))
         for options in (
             channel_options(ClientConfig()),
-            peer_channel.CHANNEL_OPTIONS,
+            network_transport.CHANNEL_OPTIONS,
             grpc_snapshots.CHANNEL_OPTIONS,
         ):
             tasks.create_task(caller_notices(options))

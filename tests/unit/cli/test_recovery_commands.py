@@ -14,10 +14,9 @@ from support.stopped_nodes import change, make_node
 
 from ringhold.node.cli.app import main
 from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.quorum_recovery.application import apply_plan
+from ringhold.node.quorum_recovery.application import apply_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.quorum_recovery.unfinished import store_plan
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.keyspace import row_key, vote_key

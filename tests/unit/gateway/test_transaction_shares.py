@@ -8,7 +8,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import Overloaded
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
-from ringhold.node.replication import lock_queues, transaction_shares
+from ringhold.node.replication import lock_queues
 from ringhold.node.statemachine import parts
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import Command, encode_set
@@ -58,7 +58,7 @@ def propose_until_refused(node, make, user, now_ms):
 @virtual_time
 async def test_a_user_leaves_room_for_the_steps_of_others(monkeypatch, limit, value, make, verdict):
     """Its steps count while they are pending and when they are stored, and it can repeat them."""
-    for module in (parts, transaction_shares):
+    for module in (parts, lock_queues):
         monkeypatch.setattr(module, limit, value)
     async with small_cluster("a") as cluster:
         node = cluster.nodes["a"]

@@ -7,7 +7,7 @@ import pytest
 from aiohttp.test_utils import RawTestServer
 from support.virtual_time import eventually
 
-from ringhold.node.peers import incoming_bytes, raft_websocket
+from ringhold.node.peers import raft_websocket
 from ringhold.node.peers.raft_websocket import connect, make_client_session, raft_route
 
 
@@ -79,7 +79,7 @@ async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
 @pytest.mark.parametrize("sender", ["opener", "acceptor"])
 async def test_a_part_of_a_message_is_counted_and_answered(monkeypatch, sender):
     """So both ends know that the connection is alive, although a ping would wait behind the message."""
-    monkeypatch.setattr(incoming_bytes, "PONG_EVERY_BYTES", 100)
+    monkeypatch.setattr(raft_websocket, "PONG_EVERY_BYTES", 100)
     ends, is_done = {}, asyncio.Event()
 
     async def serve(stream):

@@ -12,12 +12,11 @@ from support.stopped_nodes import ENTRIES, GROUP, NEW, OLD, change, entry_at, kn
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.node.datadir.folder import DataFolder
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
-from ringhold.node.quorum_recovery.application import apply_plan
+from ringhold.node.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableFolder, inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
 from ringhold.node.quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ringhold.node.quorum_recovery.reports import ReplicaHealth
-from ringhold.node.quorum_recovery.unfinished import delete_plan, find_unfinished_plan, store_plan
 from ringhold.node.raft.configuration import Configuration
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.topology import load_topology

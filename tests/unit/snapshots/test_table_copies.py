@@ -15,7 +15,8 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.snapshots import changed_keys, chunks, export_policy, installer, table_walk
+from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
+from ringhold.node.snapshots import source as snapshot_source
 from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
 from ringhold.node.snapshots.live_copy import LiveCopy
@@ -179,7 +180,7 @@ async def test_a_replica_is_rebuilt_from_rows_if_tables_do_not_work(trouble, mon
         elif trouble == "slow syncs":
             monkeypatch.setattr(installer, "SYNC_S_MAX", -1)
         elif trouble == "slow source":
-            monkeypatch.setattr(export_policy, "SYNC_S_MAX", -1)
+            monkeypatch.setattr(snapshot_source, "SYNC_S_MAX", -1)
         elif trouble == "backlog":
             for node in nodes.nodes.values():
                 monkeypatch.setattr(node.replication.replica_set.engine, "compaction_backlog", lambda: 0.25)
