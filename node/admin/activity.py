@@ -12,7 +12,7 @@ from heapq import nlargest
 from google.protobuf.message import DecodeError
 
 from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import KeyLoad, Reply, Request
 from ...api.proto.ringhold.v1.cluster_pb2 import (
     ActivityRequest,
     ActivityResponse,
@@ -22,14 +22,18 @@ from ...api.proto.ringhold.v1.cluster_pb2 import (
     SlowRequest,
 )
 from ...ring.access import Permissions, Right
+from ...ring.hashing import hashed_part, partition_of
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 from ..router.failures import PEER_ERRORS
 from ..router.router import Router
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
-from .heavy_hitters import HeavyHitters
-from .key_load import KeyLoadSamples
+from .heavy_hitters import WINDOW_S, HeavyHitters
+
+LOADS_REPORTED_MAX = 16
+TAG_BYTES_MAX = 256
+
 
 LIMIT_DEFAULT = 20
 LIMIT_MAX = 100
@@ -37,6 +41,35 @@ LIMIT_MAX = 100
 
 ANSWER_S_MAX = 1.0
 """How long the other nodes have to answer."""
+
+
+class KeyLoadSamples:
+    """Estimates how this gateway's operations are spread over partitions and hash tags, for hot_spots.py."""
+
+    def __init__(self, now: float) -> None:
+        self._reported_from = now + WINDOW_S
+        self._all = HeavyHitters[None](now)
+        self._partitions = HeavyHitters[int](now)
+        self._tags = HeavyHitters[bytes](now)
+
+    def add(self, key: bytes, partitions: int, weight: int, now: float) -> None:
+        """Count a sample that stands for `weight` operations."""
+        self._all.add(None, 1, weight, now)
+        self._partitions.add(partition_of(key, partitions), 1, weight, now)
+        if b"{" in key and (tag := hashed_part(key)) != key and len(tag) <= TAG_BYTES_MAX:
+            self._tags.add(tag, 1, weight, now)
+
+    def report(self, now: float) -> KeyLoad:
+        """Empty in the first seconds of a node, in which a short burst would seem to be a high rate."""
+        if now < self._reported_from:
+            return KeyLoad()
+        load = KeyLoad(
+            operations_per_s=sum(rate for _, rate in self._all.rates(now)),
+            partitions_per_s=dict(self._partitions.rates(now)[:LOADS_REPORTED_MAX]),
+        )
+        for tag, rate in self._tags.rates(now)[:LOADS_REPORTED_MAX]:
+            load.hash_tags.add(tag=tag, operations_per_s=rate)
+        return load
 
 
 class ActivityLog:

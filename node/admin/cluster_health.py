@@ -5,11 +5,14 @@ explained in docs/reference/cli.md.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import ceil
 from typing import TypeAlias
+
+from google.protobuf.message import DecodeError
 
 from ...api.errors import format_key
 from ...api.limits import MIB
@@ -21,10 +24,11 @@ from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
 from ..raft.configuration import is_quorum
+from ..rebalance.healer import encode_healing
+from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, excused
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
 from .copy_status import encode_copy, reported_copies, stall_text
-from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
@@ -515,3 +519,39 @@ def listed(things: Sequence[object], shown_max: int = NAMES_SHOWN_MAX) -> str:
     shown = ", ".join(map(str, things[:shown_max]))
     rest = len(things) - shown_max
     return f"{shown} and {rest} more" if rest > 0 else shown
+
+
+def describe_healing(
+    topology: Topology,
+    descriptions: Mapping[str, DescribeReply],
+    members: Mapping[str, Member],
+    stalled: Container[str],
+) -> cluster_pb2.Healing:
+    """What the cluster does about dead nodes, as the healer reports it.
+
+    This node derives the waits itself if healing is off, or if the system group has no leader.
+    """
+    silent = [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id not in descriptions]
+    dead = [node for node in silent if node.id not in members or not members[node.id].is_reachable]
+    dead += [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id in stalled]
+    waits, others = excused(topology, dead)
+    reported = reported_healing(descriptions)
+    if reported is None:
+        if others:
+            waits.append(Wait(others, Obstacle(WaitReason.NO_LEADER, "the system group has no leader")))
+        healing = encode_healing(waits)
+    elif topology.healing.after_s:
+        healing = reported
+    else:
+        healing = encode_healing(waits)
+        healing.waits.extend(wait for wait in reported.waits if wait.reason != WaitReason.OFF)
+    healing.after_s = topology.healing.after_s
+    return healing
+
+
+def reported_healing(descriptions: Mapping[str, DescribeReply]) -> cluster_pb2.Healing | None:
+    for described in descriptions.values():
+        if described.HasField("healing"):
+            with suppress(DecodeError):  # a faulty member must not make the status fail (P11)
+                return cluster_pb2.Healing.FromString(described.healing)
+    return None

@@ -37,7 +37,7 @@ from ..runtime.supervisor import ErrorHandler, Supervisor
 from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
 from .division import fitting_processes
-from .pod_seeds import later_pods, only_joins
+from .pod import later_pods, only_joins
 from .startup import OpenedFolder
 
 IDENTIFY_S_MAX = 2.0

@@ -6,18 +6,25 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
+from ...api._internal.wire.addresses import parse_address
 from ...gossip.authentication import RequestSender
 from ...gossip.http import ClusterGuard, HttpGossipTransport
 from ..config import NodeConfig
+from ..datadir.cluster_secret import (
+    follow_secret_file,
+)
 from ..datadir.disk_space import FolderDevice
 from ..datadir.folder import DataFolder
+from ..datadir.maintenance import maintain_engine
 from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger
 from ..membership.identity_conflict import GenerationTooLow
 from ..node import RunningNode
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import BootClock
+from ..runtime.descriptors import DescriptorGuard
 from ..runtime.garbage_collector import freeze_existing_objects
+from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.grpc.standard_services import add_standard_services
 from ..server.http import ClusterChecks
 from ..server.listeners import bind
@@ -30,10 +37,18 @@ from .first_users import create_first_users, read_first_users
 from .owner_token import check_is_only_node
 from .pod import start_pod_upkeep, with_zone
 from .servers import BoundPorts, bind_grpc, make_grpc_server, start_servers
-from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
+from .startup import (
+    STARTUP_ERRORS,
+    OpenedFolder,
+    StartupError,
+    open_cluster_secrets,
+    open_storage,
+    open_tls,
+    prepare_process,
+    secret_file,
+)
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
 from .supervisor_link import SupervisorLink
-from .upkeep import start_upkeep
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,3 +176,20 @@ async def run_once(
         finally:
             await drain(node, servers, config.drain_timeout_s)
     return result
+
+
+def start_upkeep(node: RunningNode, opened: OpenedFolder, config: NodeConfig, checks: ClusterChecks) -> None:
+    """Start the loops of a real process, which reload files and manage descriptors, memory and the engine."""
+    logger, clock, spawn = get_logger("node"), BootClock(), node.supervisor.spawn
+    log, warn = event_log(logger.info), event_log(logger.warning)
+    following = follow_secret_file(secret_file(config), checks.secrets, clock=clock, log=log, warn=warn)
+    spawn("cluster secret file", following)
+    if checks.tls is not None:
+        host, _ = parse_address(config.grpc_address)
+        spawn("certificate files", checks.tls.follow_files(host, clock=clock, log=log, warn=warn))
+    spawn("learned addresses", checks.addresses.run())
+    ports = [parse_address(address)[1] for address in (config.grpc, config.http)]
+    spawn("descriptors", DescriptorGuard(ports=ports, memory=node.settings.memory, clock=clock, warn=warn).run())
+    keep_freed_memory(node.settings.memory.freed_bytes)
+    spawn("memory", reclaim_memory(node.settings.memory.total_bytes, clock))
+    spawn("engine maintenance", maintain_engine(opened.engine, clock, lambda: opened.sequenced.position.sequence))

@@ -1,4 +1,4 @@
-"""What a node does as a pod of a StatefulSet, besides stopping. See docs/operate/kubernetes.md."""
+"""A node as a pod of a StatefulSet: its zone, its seeds, and its background loops. See docs/operate/kubernetes.md."""
 
 import asyncio
 from collections.abc import Callable, Collection
@@ -17,6 +17,10 @@ from ..runtime.events import EventLog
 from ..shutdown.kubernetes import ServiceAccount, StatefulSetApi
 from ..shutdown.policy import StatefulSet, StopActionUnknown, parse_pod_name
 from .startup import OpenedFolder
+
+LATER_PODS = 10
+"""How many pods after the seeds are asked for their cluster before a new one is created."""
+
 
 ZONE_WAIT_S_MAX = 20.0
 """How long a pod waits to appear in its Service, which it does once the kubelet has reported its IP address."""
@@ -161,3 +165,28 @@ def domain_of(node: NodeRecord) -> str:
     """What follows the name of a pod in its address; empty if it advertises something else."""
     name, _, domain = node.grpc_address.partition(".")
     return domain if name == first_process_name(node.name) else ""
+
+
+def later_pods(config: NodeConfig) -> tuple[str, ...]:
+    """The addresses that the pods after the seeds have, if they exist. Empty unless all seeds are pods of this set."""
+    name, _, domain = config.http_address.partition(".")
+    own = parse_pod_name(name)
+    if config.on_sigterm != "kubernetes" or name != config.name or own is None or not config.seeds:
+        return ()
+    ordinals = []
+    for seed in config.seeds:
+        seed_name, _, seed_domain = seed.partition(".")
+        pod = parse_pod_name(seed_name)
+        if pod is None or (pod[0], seed_domain) != (own[0], domain):
+            return ()
+        ordinals.append(pod[1])
+    return tuple(f"{own[0]}-{max(ordinals) + step}.{domain}" for step in range(1, LATER_PODS + 1))
+
+
+def only_joins(config: NodeConfig) -> bool:
+    """Whether this pod comes after the seeds, and so must only join a cluster, never form one.
+
+    All pods have the same flags. If five start at once, two more founders than expected would block the three.
+    """
+    has_founders = len(config.seeds) >= (config.bootstrap_expect or 0)
+    return has_founders and config.http_address not in config.seeds and bool(later_pods(config))

@@ -9,7 +9,7 @@ from support.command_line import runner_for
 from support.nodes import metrics_of, wait_until
 
 from ringhold import AsyncClient, Client, ClusterStatus, HealthProblem, QuotaExceeded, Set
-from ringhold.node.cli.doctor.usage import check_usage
+from ringhold.node.cli.doctor.cluster import check_usage
 
 pytestmark = pytest.mark.long
 

@@ -1,5 +1,6 @@
 """Checks a running cluster by what its nodes report, and tries their ports from this machine."""
 
+import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 
 from ....api._internal.indexes.time_zones import changed_zones
@@ -9,10 +10,16 @@ from ....api.cli.output import size_text
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
+from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
-from .usage import check_usage
+
+NEARLY_FULL_RATIO = 0.9
+COUNT_AGE_S_MAX = 600
+NAMED_SHARE_MIN = 0.1
+"""A hash tag is named if it has at least this fraction of its partition's bytes."""
+
 
 SQLITE_BYTES_WARNING = 2 * 1024**3
 """About twice the largest node of the drill on sqlite. See docs/operate/capacity-planning.md."""
@@ -167,3 +174,34 @@ def judge_engine(engine: str, disk_bytes: int) -> Finding:
     advice = "Change to rocksdb, which writes far less per Set, or add nodes. See docs/operate/capacity-planning.md."
     limit = size_text(SQLITE_BYTES_WARNING)
     return Finding("warning", "engine", f"{message}; from {limit} on, a node has outgrown it", advice)
+
+
+def check_usage(client: Client, status: ClusterStatus) -> Iterator[Finding]:
+    """Check the quotas, and name the hash tags that make a partition large, as far as the user may read them."""
+    try:
+        yield from check_quotas(client)
+        for problem in status.problems:
+            if problem.reason == "PARTITION_LARGE" and (named := re.match(r"partition (\d+) ", problem.message)):
+                yield from check_tags(client, int(named[1]))
+    except (Unsupported, AccessDenied):  # an earlier release has neither, and the user need not read any key
+        return
+    except RingholdError as error:
+        yield Finding("warning", "usage", f"it is unknown: {error_message(error)}", "Try again.")
+
+
+def check_quotas(client: Client) -> Iterator[Finding]:
+    for quota in client.admin.quotas():
+        if quota.used_bytes >= NEARLY_FULL_RATIO * quota.bytes_max:
+            uses = f"{format_key(quota.prefix)} uses {size_text(quota.used_bytes)} of {size_text(quota.bytes_max)}"
+            message = f"{uses}, so writes that add to it are refused" if quota.is_full else uses
+            yield Finding("warning", "quota", message, "Delete records, or raise it with `ringhold quota set`.")
+
+
+def check_tags(client: Client, partition: int) -> Iterator[Finding]:
+    root = client.admin.usage(depth=1, limit=3, separators="}", partition=partition, max_age=COUNT_AGE_S_MAX).root
+    for child in root.children:
+        if hashed_part(child.prefix) != child.prefix and child.total_bytes >= NAMED_SHARE_MIN * root.total_bytes:
+            tag = f"the hash tag {format_key(hashed_part(child.prefix))}"
+            has = f"{size_text(child.total_bytes)} under {format_key(child.prefix)} in partition {partition}"
+            advice = "Give these keys several tags, or none if no query or transaction needs them together."
+            yield Finding("warning", "usage", f"{tag} has {has}", advice)

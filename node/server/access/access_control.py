@@ -1,14 +1,20 @@
 """Decides whether a request of a client is allowed, and writes the audit log. See docs/operate/security.md."""
 
+import ipaddress
+import socket
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
+from google.protobuf.text_format import MessageToString
 
+from ....api._internal.indexes.index_definitions import PREFIX_BYTES_MAX
+from ....api._internal.wire.addresses import is_ip, is_loopback
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
+from ....api.limits import KIB
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ....ring.access import AccessRules
 from ....ring.feature_levels import OWNER_LEVEL
 from ....ring.topology import FEATURE_LEVEL
@@ -16,13 +22,19 @@ from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit
-from .audited_text import audited_text
 from .authentication import Authentication, token_id
 from .caller import Caller
-from .local_callers import is_from_this_machine
 from .rate_limits import RateLimits
 from .reserved_names import ReservedNames, stand_in
 from .rights import AccessPolicy, denial_of
+
+AUDITED_WHOLE_BYTES_MAX = 4 * KIB
+"""The audit log shows a request of up to this size whole. It exceeds the largest definition of an index."""
+
+AUDITED_LENGTH_MAX = PREFIX_BYTES_MAX
+AUDITED_ITEMS_MAX = 16
+"""In a larger request, each string and each list is cut separately, so padding one field hides no other."""
+
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
 
@@ -188,3 +200,62 @@ class AccessControl:
         figures = {"method": method.name, "user": user, "peer": peer, "reason": error.message, **counts}
         kind = f"{method.name} {user} {host_of(peer)} {error.reason}"
         self._refusals.log(self._audit, "request_refused", kind, self._clock.now(), **figures)
+
+
+def audited_text(request: Message) -> str:
+    """A request as the audit log shows it: without token hashes, and truncated if it is large (P8, P9).
+
+    The log gets a request before its handler has checked the sizes. Changes of the cluster and of its rules are shown
+    whole, because admission/request_limits.py has checked their size.
+    """
+    if isinstance(request, auth_pb2.ChangeAccessRequest):
+        shown = auth_pb2.ChangeAccessRequest.FromString(request.SerializeToString())
+        for operation in shown.operations:
+            if operation.HasField("put_token"):
+                operation.put_token.ClearField("sha256")
+        return MessageToString(shown, as_one_line=True)
+    if isinstance(request, cluster_pb2.ChangeRequest) or (size := request.ByteSize()) <= AUDITED_WHOLE_BYTES_MAX:
+        return MessageToString(request, as_one_line=True)
+    return f"{MessageToString(beginning_of(request), as_one_line=True)} (cut from {size} bytes)"
+
+
+def beginning_of(value: Any) -> Any:
+    """A copy of a message or of a field, with each string and each list truncated."""
+    if isinstance(value, Message):
+        return type(value)(**{field.name: beginning_of(each) for field, each in value.ListFields()})
+    if isinstance(value, str | bytes):
+        return value[:AUDITED_LENGTH_MAX]
+    if isinstance(value, int | float):
+        return value
+    return [beginning_of(each) for each in value[:AUDITED_ITEMS_MAX]]
+
+
+def is_from_this_machine(peer: str) -> bool:
+    """Whether a peer address is one of this machine, which a cluster without users trusts.
+
+    Only the TCP connection counts, never a header. Another machine can't connect from one of this machine's addresses,
+    because the reply to its handshake would never leave this machine.
+
+    >>> [is_from_this_machine(peer) for peer in ("ipv4:127.0.0.1:81", "ipv6:%5B::1%5D:81", "ipv4:0.0.0.0:0", "unix:")]
+    [True, True, False, False]
+    """
+    host = host_of(peer).strip("[]").removeprefix("::ffff:")  # a dual-stack socket adds this to IPv4 addresses
+    return is_loopback(host) or (is_ip(host) and is_own_address(ipaddress.ip_address(host)))
+
+
+def is_own_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    """Ask the kernel whether an address is its own, because gRPC does not reveal a connection's local address.
+
+    No packet is sent. An IPv6 link-local address never counts, because it may also exist on another link.
+    """
+    if address.is_unspecified or (address.version == 6 and address.is_link_local):
+        return False
+    family = socket.AF_INET6 if address.version == 6 else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as bound, socket.socket(family, socket.SOCK_DGRAM) as probe:
+            bound.bind((str(address), 0))
+            # With ip_nonlocal_bind, any address can be bound. But only an own one is the source of the route to itself.
+            probe.connect(bound.getsockname())
+            return ipaddress.ip_address(probe.getsockname()[0]) == address
+    except OSError:  # the address can't be bound, or has no route
+        return False

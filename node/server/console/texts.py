@@ -14,7 +14,10 @@ from ....api._internal.escaping import UNSAFE, escape_of, escaped
 from ....api._internal.slicing import Sliced
 from ....api.cli.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
 from ....api.limits import KIB
-from .pausing import TOKEN_WORK, joined
+
+TOKEN_WORK = 64
+"""What a step in Python counts as, beside the bytes that a parser in C reads."""
+
 
 SUMMARY_CHARACTERS_MAX = 160
 SHOWN_CHARACTERS_MAX = 64 * KIB
@@ -22,6 +25,15 @@ DUMPED_BYTES_MAX = KIB
 INDENTED_CHARACTERS_MAX = 192 * KIB
 """Indenting JSON multiplies its size by its depth."""
 PIECE_CHARACTERS = 2 * KIB
+
+
+def joined(parts: Iterable[str]) -> Sliced[str]:
+    """Join strings in slices, so that a large record does not block the event loop (P8)."""
+    gathered = []
+    for part in parts:
+        gathered.append(part)
+        yield TOKEN_WORK + len(part)
+    return "".join(gathered)
 
 
 def key_text(key: bytes) -> str:

@@ -1,6 +1,7 @@
 """One direct connection: it passes each request to the dispatcher, and its response or error back."""
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
@@ -25,9 +26,12 @@ from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
 from ..admission.unchecked_bytes import UncheckedBytes
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
-from ..dispatcher import Dispatcher
+from ..dispatcher import Dispatcher, Release
 from ..methods import Method
-from .outbox import Outbox
+
+PIECE_BYTES = 64 * KIB
+"""A large response is passed to the transport in pieces, so that the transport holds little that is not counted."""
+
 
 COST_PER_TURN_MAX = 64
 BYTES_PER_COST = 4 * KIB
@@ -41,6 +45,45 @@ STALLED_S_MAX = 30.0
 """A connection is closed if a frame stays unfinished for this long, or if the client reads nothing."""
 
 CANCELLED = to_status(error_for(Reason.NO_ANSWER, "the call was cancelled")).SerializeToString()
+
+
+class Outbox:
+    """The unsent frames of a connection. Small frames share a write, and wait for at most one large frame.
+
+    The connection sets `is_blocked` while the transport is full.
+    """
+
+    def __init__(self, transport: asyncio.WriteTransport) -> None:
+        self.is_blocked = False
+        self.small: list[bytes] = []
+        self.small_bytes = 0
+        self.large: deque[tuple[bytes, Release]] = deque()
+        """Each with what gives back its room."""
+        self._written_bytes = 0
+        """Of the first large frame."""
+        self._transport = transport
+
+    def flush(self) -> None:
+        """Write as much as the transport takes."""
+        transport = self._transport
+        while not self.is_blocked and not transport.is_closing():
+            if self.small and not self._written_bytes:
+                frames, self.small, self.small_bytes = self.small, [], 0
+                transport.write(b"".join(frames))
+            if not self.large or self.is_blocked:
+                return
+            (frame, release), start = self.large[0], self._written_bytes
+            self._written_bytes += PIECE_BYTES
+            if self._written_bytes >= len(frame):
+                self._written_bytes = 0
+                self.large.popleft()
+                release()
+            transport.write(frame[start : start + PIECE_BYTES])
+
+    def discard(self) -> None:
+        self.small, self.small_bytes = [], 0
+        while self.large:
+            self.large.popleft()[1]()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,20 +10,24 @@ and the prefixes of quotas.
 import asyncio
 import platform
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from itertools import product
 
 from prometheus_client import ProcessCollector
 
 from .... import __version__
 from ....api.errors import Reason
-from ....api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, TransactionCounts
+from ....api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
 from ....gossip.core.member import MemberState
+from ....ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
 from ...admin.replica_survey import ReplicaSurvey, survey_replicas
 from ...backups.last_backup import last_backup, last_points
 from ...memory_budget import resident_bytes
 from ...node import RunningNode
 from ...peers.unauthenticated_callers import UnauthenticatedCallers
+from ...rebalance.healer import Healer
+from ...rebalance.healing_forecast import HealingForecast
+from ...rebalance.healing_rules import BLOCKING_REASONS
 from ...replication.leader_transfer import BLOCKERS
 from ...runtime.clock import Clock
 from ...runtime.event_loop import idle_s
@@ -33,8 +37,6 @@ from ..admission.admission import Admission
 from ..deprecated import with_old_metrics
 from ..methods import METHODS
 from .call_counters import NO_METHOD, OK, CallCounters
-from .copy_metrics import copy_metrics
-from .healing_metrics import healing_metrics
 from .metric_families import Family, counter, family, gauge, histogram
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
@@ -386,3 +388,48 @@ async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:
     """The usual `process_*` metrics, on Linux. They are read in a thread, because that lists every open descriptor."""
     for each in await asyncio.to_thread(process.collect):
         yield family(each.type, each.name, each.documentation, each.samples[0].value)
+
+
+def copy_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
+    """The metrics of each snapshot transfer that this node receives. Their series end with the transfer."""
+    running = {partition_label(copy): copy for copy in copies if copy.is_running}
+    done = {label: copy.bytes_done for label, copy in running.items()}
+    yield gauge("ringhold_copy_done_bytes", "Bytes received in a snapshot transfer.", done, labels=["partition"])
+    left = {label: copy.bytes_total - copy.bytes_done for label, copy in running.items()}
+    missing = "Estimated bytes remaining in a snapshot transfer."
+    yield gauge("ringhold_copy_remaining_bytes", missing, left, labels=["partition"])
+    rates = {label: copy.bytes_per_s for label, copy in running.items()}
+    recent = "Rate of a snapshot transfer, over about ten seconds."
+    yield gauge("ringhold_copy_bytes_per_second", recent, rates, labels=["partition"])
+    times = {label: copy.remaining_s for label, copy in running.items() if copy.HasField("remaining_s")}
+    until = "Estimate of the time until a snapshot is complete; absent without progress."
+    yield gauge("ringhold_copy_remaining_seconds", until, times, labels=["partition"])
+    stalled = {(partition_label(copy), copy.reason): 1 for copy in copies if copy.is_stalled}
+    rule = "1 if a snapshot transfer has made no progress for a minute, or has started three times."
+    yield gauge("ringhold_copy_stalled", rule, stalled, labels=["partition", "reason"])
+
+
+def partition_label(copy: CopyState) -> str:
+    return "system" if copy.group == SYSTEM_GROUP else str(partition_of_group(copy.group))
+
+
+def healing_metrics(topology: Topology | None, healer: Healer, forecast: HealingForecast) -> Iterable[Family]:
+    """The metrics of healing. `topology` is None until the node has joined a cluster."""
+    rules = topology.healing if topology else NO_HEALING
+    members = [node for node in (topology.nodes if topology else ()) if node.state is not NodeState.REMOVED]
+    after = "Time after which a dead node is vacated; 0 if healing is off."
+    yield gauge("ringhold_heal_after_seconds", after, rules.after_s)
+    vacated = sum(node.state is NodeState.VACATED for node in members)
+    yield gauge("ringhold_nodes_vacated", "Nodes whose replicas were given to others because they were dead.", vacated)
+    marked = sum(node.id in rules.maintenance for node in members)
+    yield gauge("ringhold_nodes_in_maintenance", "Nodes that are not vacated however long they are dead.", marked)
+    report = healer.report()
+    counts = Counter(wait.reason for wait in (report.waits if report else ()) if wait.is_blocked for _ in wait.nodes)
+    blocked = {reason.value: counts[reason.value] for reason in BLOCKING_REASONS}
+    overdue = "Dead nodes that can't be vacated although they are due. Only the leader of the system group counts them."
+    yield gauge("ringhold_healing_blocked_nodes", overdue, blocked, labels=["reason"])
+    short = "1 if the cluster lacks the disk space to heal the loss of a host. Only the system group's leader sets it."
+    yield gauge("ringhold_no_room_to_heal", short, int(bool(forecast.shortage)))
+    changes = {"vacated": healer.nodes_vacated, "reinstated": healer.nodes_reinstated}
+    decided = "Nodes that this node has vacated, or reinstated, as the leader of the system group."
+    yield counter("ringhold_healing_changes", decided, changes, labels=["change"])

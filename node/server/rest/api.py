@@ -3,6 +3,7 @@
 The dispatcher applies the rights, limits and metrics of the route's method. This module adds only what HTTP needs.
 """
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -65,7 +66,7 @@ class RestApi:
         browsers: BrowserPolicy,
         needs_certificate: bool,
     ) -> None:
-        from .routes import ROUTES  # see on_demand.py
+        from .routes import ROUTES  # see `RestOnDemand`
 
         self._dispatcher = dispatcher
         self._cluster_id = cluster_id
@@ -172,3 +173,18 @@ class RestApi:
         else:
             reason, what, bytes_max = Reason.MESSAGE_TOO_LARGE, "the body", limits.message_bytes_max
         return await call.receive(reason, what, bytes_max)
+
+
+class RestOnDemand:
+    """Loads the REST API at its first request. A local directory rarely gets one, and starts faster without it."""
+
+    def __init__(self, load: Callable[[], RestApi]) -> None:
+        self._load = load
+        self._loading = asyncio.Lock()
+        self._rest: RestApi | None = None
+
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        async with self._loading:
+            if self._rest is None:  # the imports take far longer than the loop may be blocked (P8)
+                self._rest = await asyncio.to_thread(self._load)
+        return await self._rest.handle(request)

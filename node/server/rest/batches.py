@@ -15,7 +15,6 @@ from ...runtime.event_loop import next_slice
 from .call import RestCall, Route
 from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json
 from .parameters import ANCHOR, REQUEST_ID, Parameters
-from .patch_warnings import merge_warnings
 from .problems import malformed, problem_json
 from .records import (
     AnyOperation,
@@ -27,6 +26,7 @@ from .records import (
     TransactionParameters,
     Version,
     anchor_missing,
+    merge_warnings,
     mutation_json,
     request_id_of,
 )

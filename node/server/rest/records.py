@@ -1,6 +1,8 @@
 """The routes for one record. Each operation has its parameters, its handler, and its JSON in a batch or transaction."""
 
+import json
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import timedelta
 from itertools import chain, islice
 from math import ceil, inf
@@ -23,7 +25,6 @@ from . import models
 from .call import RestCall, Route
 from .etags import TAG, VERSION, has_tag, tag_of, version_in
 from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, REQUEST_ID, TTL, TYPED_INDEX, Parameters, Stale, text
-from .patch_warnings import merge_warnings
 from .problems import malformed
 from .values import (
     Fields,
@@ -36,6 +37,10 @@ from .values import (
     typed_value,
     unescape,
 )
+
+WARNED_MERGE_BYTES_MAX = 4 * KIB
+"""A larger patch gets no warnings: it is not written by hand, and decoding it again would delay other requests."""
+
 
 RAW_TYPE: Final = "application/octet-stream"
 MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
@@ -260,6 +265,21 @@ class ResultJson(models.AnswerModel, kw_only=True):
 def mutation_json(key: bytes, response: Any) -> ResultJson:
     existed, number = getattr(response, "existed", UNSET), getattr(response, "number", UNSET)
     return ResultJson(key=json_bytes(key), version=response.version, existed=existed, number=number)
+
+
+def merge_warnings(merge: bytes) -> list[str] | UnsetType:
+    """Warn of a dotted top-level name in an accepted merge patch, which callers often mean as a path.
+
+    Deeper names are usually data, as in {"hits": {"example.com": 1}}.
+    """
+    if len(merge) > WARNED_MERGE_BYTES_MAX or b"." not in merge:
+        return UNSET
+    with suppress(ValueError, RecursionError):  # no patch fails for a warning
+        for name in json.loads(merge):
+            if "." in name:
+                remedy = 'for a nested field, write {"a": {"b": ...}}'
+                return [f"the patch treats {name[:40]!a} as a literal name: {remedy}"]
+    return UNSET
 
 
 async def mutate(call: RestCall, request: Any) -> ResultJson:

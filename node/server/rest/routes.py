@@ -6,18 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from . import (
-    aggregates,
-    batches,
-    definitions,
-    events,
-    patch_first,
-    patch_matches,
-    planned_queries,
-    queries,
-    records,
-    usage,
-)
+from . import aggregates, batches, definitions, events, patches, planned_queries, queries, records, usage
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -72,8 +61,7 @@ ROUTES: Final = (
     *queries.ROUTES,
     *planned_queries.ROUTES,
     *aggregates.ROUTES,
-    *patch_matches.ROUTES,
-    *patch_first.ROUTES,
+    *patches.ROUTES,
     *events.ROUTES,
     *definitions.ROUTES,
     *usage.ROUTES,

@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ringhold.node.scrub.differences import Difference
-from ringhold.node.server.metrics.copy_metrics import copy_metrics
+from ringhold.node.server.metrics.metrics import copy_metrics
 from ringhold.node.snapshots.installation import HoldReason
 
 RUNBOOK = "docs/operate/troubleshoot.md"

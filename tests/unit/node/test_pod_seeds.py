@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringhold.node.config import NodeConfig
-from ringhold.node.process.pod_seeds import later_pods, only_joins
+from ringhold.node.process.pod import later_pods, only_joins
 
 SEEDS = tuple(f"db-{ordinal}.peers.shop.svc:50052" for ordinal in range(3))
 

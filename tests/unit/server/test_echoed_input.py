@@ -7,7 +7,7 @@ from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2
 from ringhold.node.logs import make_formatter
-from ringhold.node.server.access.audited_text import audited_text
+from ringhold.node.server.access.access_control import audited_text
 from ringhold.node.server.rest.problems import problem_json
 
 

@@ -35,7 +35,7 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
-from ringhold.node.server.http2 import connection, scheduler
+from ringhold.node.server.http2 import connection
 from ringhold.node.server.http2.call import CALL_BYTES
 from ringhold.node.server.http2.config import Http2Config
 from ringhold.node.server.http2.server import Http2Server
@@ -371,7 +371,7 @@ async def test_a_connection_that_the_system_has_accepted_is_served_during_the_st
 
 async def test_busy_connections_take_turns_with_the_rest_of_the_node(monkeypatch):
     """Without time to spare, one of them is served in each iteration of the event loop, and all in the end."""
-    monkeypatch.setattr(scheduler, "BUSY_S_MAX", 0.0)
+    monkeypatch.setattr(connection, "BUSY_S_MAX", 0.0)
     async with server_with() as served, AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(http_connection(served.port)) for _ in range(5)]
         for client in clients:

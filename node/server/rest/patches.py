@@ -1,20 +1,19 @@
-"""The route that patches the records which match a filter."""
+"""The routes that patch records selected by a filter: all matches, page by page, or only the first match."""
 
 from typing import Final
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, field
 
 from ....api._internal.documents.json_forms import json_bytes, resumed_token, token_text
 from ....api.errors import InvalidRequest, Reason
-from ....api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
+from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchMatchesRequest
 from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
 from .criteria import ChangesWithCriteria, criteria_of_body
-from .parameters import Parameters
-from .patch_warnings import merge_warnings
-from .records import edits_of
+from .parameters import ANCHOR, Parameters
+from .records import TransactionParameters, edits_of, merge_warnings
 
 
 class PatchMatchesJson(ChangesWithCriteria, kw_only=True):
@@ -65,6 +64,47 @@ async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
     )
 
 
+class PatchFirstJson(ChangesWithCriteria, kw_only=True):
+    """The records under `prefix` that match `filter`, their order, and the changes to the first match."""
+
+    order_by: list[str] = field(default_factory=list)
+    skip_locked: bool = False
+
+
+class PatchedFirstJson(models.AnswerModel, kw_only=True):
+    """The record after the patch, or null if none matches. `warnings` concern the query or the patch."""
+
+    record: models.RecordJson | None
+    warnings: list[str] | UnsetType = UNSET
+
+
+async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFirstJson:
+    """Patch the first record that matches a filter, and return it.
+
+    With a request id and an anchor, a repeated request returns the same record, and patches no other. Use the anchor
+    from an earlier response for the same prefix and hash tag. With `skip_locked`, concurrent requests patch different
+    matches instead of waiting for each other.
+    """
+    body = await json_body(call, PatchFirstJson)
+    if body.keep_ttl and body.ttl_s is not None:
+        raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
+    request = PatchFirstRequest(
+        criteria=criteria_of_body(body),
+        order_by=body.order_by,
+        edits=edits_of(body),
+        skip_locked=body.skip_locked,
+        **given.identity_fields(),
+    )
+    response = await call.run(request)
+    call.headers.append((ANCHOR, str(response.header.log_time_ms)))
+    record = models.record_json(response.record) if response.HasField("record") else None
+    warnings = [*response.warnings, *(merge_warnings(request.edits.merge) or ())]
+    return PatchedFirstJson(record=record, warnings=warnings or UNSET)
+
+
 ROUTES: Final = (
     Route("POST", "/v1/patch-matches", "PatchMatches", patch_matches, service=QUERIES, body=PatchMatchesJson),
+    Route(
+        "POST", "/v1/patch-first", "PatchFirst", patch_first, service=QUERIES, body=PatchFirstJson, headers=(ANCHOR,)
+    ),
 )
