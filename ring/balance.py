@@ -1,18 +1,26 @@
 """Assigns replicas to nodes: existing replicas stay, missing ones are added in ring order, and loads are balanced.
 
-Every step respects the spread rules. Nodes are referred to by their position. See docs/internals/architecture.md.
+Every step respects the spread rules. Nodes are referred to by their position. See docs/internals/cluster.md.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from fractions import Fraction
 from functools import partial
 from heapq import heapify, heappop, heappush
 from math import ceil, floor
 from typing import TypeAlias
 
+from uhashring import HashRing
+
 from .chains import ChainStep, shortest_chain
-from .order import RingOrder
 from .spread import SpreadRules
+from .topology import NodeRecord
+
+POINTS_PER_WEIGHT_MAX = 160
+POINTS_MAX = 2**17
+
 
 PartitionsByNode: TypeAlias = Sequence[Mapping[int, None]]
 """For each node, the partitions that may move away from it."""
@@ -22,6 +30,58 @@ LOAD_SLACK = Fraction(11, 10)
 
 RING_REBUILD_SHARE = 0.8
 """The ring is restricted to the nodes with room when they are at most this share of its nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class RingOrder:
+    """The order in which nodes are considered for a partition: clockwise on a consistent-hashing ring.
+
+    `points` ascend, and `owners` has the position of each point's node. The points are copied from uhashring once,
+    because its own `range` copies them at each call.
+    """
+
+    points: Sequence[int]
+    owners: Sequence[int]
+    node_count: int
+    """The number of nodes on the ring."""
+
+    @staticmethod
+    def of_nodes(nodes: Sequence[NodeRecord]) -> tuple["RingOrder", Callable[[str], int]]:
+        """Returns the ring of `nodes`, which are ordered by id, and the function that hashes names to points."""
+        ring = hash_ring({node.id: node.weight for node in nodes})
+        position = {node.id: at for at, node in enumerate(nodes)}
+        points = ring.get_points()
+        owners = [position[name] for _, name in points]
+        return RingOrder([point for point, _ in points], owners, len(nodes)), ring.get_key
+
+    def candidates(self, point: int) -> Iterator[int]:
+        """Returns all nodes, each once, in the order in which the ring has them after a point."""
+        start = bisect_right(self.points, point)
+        seen = set()
+        for at in range(start - len(self.owners), start):
+            owner = self.owners[at]
+            if owner not in seen:
+                seen.add(owner)
+                yield owner
+                if len(seen) == self.node_count:
+                    return
+
+    def restricted_to(self, nodes: set[int]) -> "RingOrder":
+        """Returns the ring with the points of these nodes only."""
+        kept = [at for at, owner in enumerate(self.owners) if owner in nodes]
+        return RingOrder([self.points[at] for at in kept], [self.owners[at] for at in kept], len(nodes))
+
+
+def hash_ring(weights: dict[str, int]) -> HashRing:
+    """Creates the ring of nodes by id. The number of points per weight decreases with the sum of the weights."""
+    vnodes = max(1, min(POINTS_PER_WEIGHT_MAX, POINTS_MAX // sum(weights.values())))
+    # Built again for each change: uhashring before 2.5 leaves stale points when a weight is lowered.
+    return HashRing(nodes={node_id: weights[node_id] for node_id in sorted(weights)}, vnodes=vnodes)
+
+
+def partition_name(partition: int) -> str:
+    """The name that is hashed to find the point of a partition. It is text: uhashring hashes bytes as `b'…'`."""
+    return f"partition-{partition}"
 
 
 def load_max(share: Fraction, partitions: int) -> int:

@@ -11,11 +11,10 @@ from itertools import chain
 from math import ceil
 from operator import attrgetter
 
-from .balance import Allocation, load_max
+from .balance import Allocation, RingOrder, load_max, partition_name
 from .hashing import check_partition_count
 from .leaders import with_balanced_leaders
 from .node import NodeDescriptor
-from .order import RingOrder, partition_name
 from .shares import ReplicaDivision
 from .spread import SpreadRules
 from .topology import (

@@ -20,7 +20,7 @@ from support.local_directories import nodes_of, wait_until_stopped
 from support.nodes import wait_until
 
 from ringhold import AsyncClient, Client, InDoubt
-from ringhold.api._internal.local import directories, launching
+from ringhold.api._internal.local import directories
 from ringhold.api._internal.local.directories import DATABASE_FILES, check_owners
 from ringhold.api._internal.local.locks import LockFile
 
@@ -137,7 +137,7 @@ def test_an_address_file_that_appears_after_the_check_is_not_read(tmp_path: Path
     (tmp_path / "local.node").touch()
     os.chown(tmp_path / "local.node", OTHER_USER, OTHER_USER)
     with pytest.raises(PermissionError, match="another user"):
-        launching.NodeHandle(tmp_path)
+        directories.NodeHandle(tmp_path)
 
 
 @needs_root
@@ -247,18 +247,18 @@ except BulkError as error:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not launching.boot_id(), reason="this system has no boot ID")
+@pytest.mark.skipif(not directories.boot_id(), reason="this system has no boot ID")
 def test_a_second_machine_is_refused_only_while_the_node_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The file system may show the first machine's locks or not. What a crash has left opens anywhere."""
     path = tmp_path / "data"
     with Client.local(path, timeout=60) as client:
         client.increment("n")
-        monkeypatch.setattr(launching, "boot_id", lambda: "another machine")
+        monkeypatch.setattr(directories, "boot_id", lambda: "another machine")
         with pytest.raises(RuntimeError, match="open on another machine"):
             Client.local(path)
         with monkeypatch.context() as unshared_locks:
             unshared_locks.setattr(LockFile, "_try", lambda *_: True)
-            unshared_locks.setattr(launching, "REMOTE_NODE_WAIT_S", 60)
+            unshared_locks.setattr(directories, "REMOTE_NODE_WAIT_S", 60)
             with pytest.raises(RuntimeError, match="open on another machine"):
                 Client.local(path)
         assert client.increment("n") == 2
@@ -266,7 +266,7 @@ def test_a_second_machine_is_refused_only_while_the_node_runs(tmp_path: Path, mo
         node.kill()
         wait_until_stopped(path)
     monkeypatch.undo()
-    monkeypatch.setattr(launching, "REMOTE_NODE_WAIT_S", 0.1)
+    monkeypatch.setattr(directories, "REMOTE_NODE_WAIT_S", 0.1)
     copy = shutil.copytree(path, tmp_path / "copy")
     report = json.loads((copy / "local.node").read_text()) | {"boot": "an earlier boot", "network": "a container"}
     (copy / "local.node").write_text(json.dumps(report) + "\n")

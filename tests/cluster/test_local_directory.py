@@ -29,7 +29,7 @@ from support.transcripts import check_commands
 from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavailable
 from ringhold.api._internal.host.installation import PACKAGE
 from ringhold.api._internal.host.interpreter import python_executable
-from ringhold.api._internal.local.launching import NodeHandle
+from ringhold.api._internal.local.directories import NodeHandle
 from ringhold.api._internal.local.locks import is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest

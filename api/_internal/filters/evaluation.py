@@ -25,10 +25,23 @@ from ..values.comparisons import (
     reading_of,
 )
 from ..values.paths import DEAD_END, MISSING, SKIPPED, Path, values_at
-from .conditions import And, Compare, Condition, ElementMatch, Exists, Not, OfType, OneOf, Or, Prefix, Regex, Size
+from .conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OfType,
+    OneOf,
+    Or,
+    Prefix,
+    Regex,
+    Size,
+    type_name,
+)
 from .documents import Document
 from .patterns import Pattern
-from .value_types import type_name
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
 FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]

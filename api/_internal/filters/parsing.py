@@ -27,6 +27,7 @@ from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
 from .conditions import (
+    TYPES_BY_NAME,
     Compare,
     Condition,
     ElementMatch,
@@ -47,7 +48,6 @@ from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 from .pattern_syntax import BadPattern
 from .patterns import Pattern, PatternTooCostly, parse_pattern, too_costly, within_work_limit
 from .python_patterns import is_compiled, pattern_with_dialect, without_dialects
-from .value_types import TYPES_BY_NAME
 
 FILTER_BYTES_MAX = 128 * KIB
 CONDITIONS_MAX = 200

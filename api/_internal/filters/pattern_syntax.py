@@ -331,7 +331,7 @@ class _Parser:
 
 
 def _longest_run(characters: list[str]) -> str:
-    """The last of equally long runs, because the search looks for the first anyway (pattern_starts.py)."""
+    """The last of equally long runs, because the search looks for the first anyway (pattern_automaton.py)."""
     runs = ["".join(run) for is_literal, run in groupby(characters, bool) if is_literal]
     return max(reversed(runs), key=len, default="")
 

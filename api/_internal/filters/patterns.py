@@ -12,9 +12,8 @@ from typing import Any
 from ...errors import InvalidRequest, Reason
 from ...limits import MIB
 from ..slicing import WORK_PER_STEP, Sliced, Surcharge
-from .pattern_automaton import Automaton, LimitedWork, SharedWork, build_automaton
+from .pattern_automaton import SCANNED_PER_WORK, Automaton, LimitedWork, SharedWork, build_automaton
 from .pattern_characters import VARIANTS_OF_ASCII
-from .pattern_starts import SCANNED_PER_WORK
 from .pattern_syntax import BadPattern, check_size, parse_program
 
 PATTERNS_MAX = 16

@@ -31,6 +31,7 @@ from ..._internal.filters.conditions import (
     Prefix,
     Regex,
     Size,
+    type_name,
 )
 from ..._internal.filters.parsing import (
     COMPILED,
@@ -41,7 +42,6 @@ from ..._internal.filters.parsing import (
     parse_json,
 )
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.value_types import type_name
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter

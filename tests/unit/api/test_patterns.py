@@ -14,8 +14,8 @@ from ringhold.api._internal.documents.json_texts import PIECE_BYTES
 from ringhold.api._internal.filters import pattern_automaton, patterns
 from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
+from ringhold.api._internal.filters.pattern_automaton import folded
 from ringhold.api._internal.filters.pattern_characters import Dialect, case_variants, shorthand_test
-from ringhold.api._internal.filters.pattern_starts import folded
 from ringhold.api._internal.filters.python_patterns import without_dialects
 from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
 from ringhold.api.client._models.model_selections import ModelFilter

@@ -9,7 +9,7 @@ from support.gossip import member
 from ringhold.gossip.config import GossipConfig, lan, local
 from ringhold.gossip.core.broadcast import BroadcastQueue
 from ringhold.gossip.core.member import MemberState, MemberUpdate
-from ringhold.gossip.core.rotation import ProbeRotation
+from ringhold.gossip.core.membership import ProbeRotation
 from ringhold.gossip.core.suspicion import Suspicion, suspicion_timeout_s
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from support.ring_nodes import node_record, node_records, with_cordoned
 
-from ringhold.ring.order import RingOrder, hash_ring, partition_name
+from ringhold.ring.balance import RingOrder, hash_ring, partition_name
 from ringhold.ring.placement import initial_topology, place, place_system_voters, recommended_partitions
 from ringhold.ring.topology import InvalidTopology, NodeRecord, NodeState, Targets
 
