@@ -7,36 +7,44 @@ Followers apply each step as soon as it is committed, because applying many at o
 """
 
 import asyncio
+import random
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from math import ceil
 
 from ...api._internal.batch_sizes import RECOVERY_GROWTH, SHRINKING
 from ...api._internal.slicing import Sliced
-from ...api.errors import Reason, RingholdError
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
+from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex, StepRecord
 from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, LARGE_STEPS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..replication.pacer import Job
 from ..replication.pending import keys_locked
+from ..replication.proposals import BUILD_ID_PREFIX
 from ..replication.replication import Replication
 from ..router.failures import PEER_ERRORS
+from ..router.outcomes import applied_outcome, check_answered
+from ..router.router import Router
 from ..runtime.slices import with_pauses
 from ..statemachine.array_fields import DONE, NOT_BEGUN
 from ..statemachine.catalog import BUILDING, encode_index_command, load_copy
 from ..statemachine.cost import SLICE_WORK_MAX
+from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, split_expiry
+from ..statemachine.expiry import expiry_time_ms
+from ..statemachine.operations import CHECK, Command, encode_index_record, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
-from ..storage.checksums import Damaged
+from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
+from ..storage.keyspace import row_key
 from ..transactions.submitter import Submitter
 from .build_quotas import BuildQuotas, BuildRoom
 from .build_schedule import BuildSchedule
-from .expired_records import is_expired, remove_expired
 from .step_draft import StepDraft
 from .survey import next_survey_step
-from .unique_steps import claim_entries
 
 STEP_RECORDS_MAX = 256
 STEP_BYTES_MAX = 256 * KIB
@@ -52,6 +60,7 @@ CLAIMING_ROUND_TRIPS = 5
 
 CLAIMING_S_MAX = 3.0
 """How long a step of a unique index may wait for locks and other partitions, before the other builds get their turn."""
+DUPLICATE_PROBLEM = "another record has the same value"
 
 
 class IndexBuilder:
@@ -275,3 +284,56 @@ def _stored_bytes(step: IndexStep, command: bytes) -> int:
     if further_entries <= 0:
         return 3 * len(command)
     return 3 * len(command) + further_entries * max([len(each.key) for each in step.records], default=0)
+
+
+async def claim_entries(
+    step: IndexStep, group: int, submitter: Submitter, rng: random.Random, timeout_s: float
+) -> None:
+    """Add the entries of a step in a unique index to their records, which only a command with claims may do (P16).
+
+    The step keeps only what adds no entry, and duplicates become its problems. Raises RingholdError. Then the step must
+    not be proposed; another one will skip the records that are done.
+    """
+    left = [record for record in step.records if not record.entries]
+    pending: Sequence[StepRecord] = [record for record in step.records if record.entries]
+    while pending:
+        operations = [encode_index_record(each.key, each.version, step.stamp, each.entries) for each in pending]
+        request_id = BUILD_ID_PREFIX + rng.randbytes(16)
+        command = Command(request_id, operations=b"".join(operations), operation_count=len(pending), owner=b"")
+        applied = await submitter.submit(group, command, submitter.router.clock.now() + timeout_s)
+        unsettled = []
+        for record, result in zip(pending, applied_outcome(applied, len(pending)).results, strict=True):
+            if result.refusal == DUPLICATE:
+                key, version, other_key = record.key, record.version, result.other_key
+                left.append(StepRecord(key=key, version=version, problem=DUPLICATE_PROBLEM, other_key=other_key))
+            elif result.refusal not in (0, CONDITION_NOT_MET):  # with another version, a write has done the work
+                unsettled.append(record)  # the records before it have used up the claims of one command
+        if len(unsettled) == len(pending):
+            raise Overloaded(Reason.OVERLOADED, "no record of the step has got its claims")
+        pending = unsettled
+    step.ClearField("records")
+    step.records.extend(sorted(left, key=lambda record: record.key))  # a step that ends early continues at a key
+
+
+def is_expired(key: bytes, group: int, context: NodeContext, router: Router) -> bool:
+    """Whether the next command of this leader that names the key removes its record. Raises Damaged."""
+    machine = router.groups.state_machine(group)
+    assert isinstance(machine, RecordStateMachine)
+    if not machine.state.expiring_keys or key in machine.parts.locks.holders:
+        return False
+    stored = context.engine.get(row_key(group, key))
+    now_ms = expiry_time_ms(machine.state, router.groups.log_time_ms(group))
+    return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= now_ms
+
+
+async def remove_expired(keys: Iterable[bytes], group: int, context: NodeContext, router: Router) -> None:
+    """Remove expired records early, by logging a command that names their keys. Raises as `Proposals.propose`.
+
+    No index must fail for a record that no read finds. Skipping it is not enough: a ready index has the entries of all
+    stored rows (P15), and replicas look for explicit entries themselves. A record that was renewed meanwhile stays.
+    """
+    checks = [encode_operation(CHECK, key) for key in keys]
+    assert 0 < len(checks) <= MUTATIONS_PER_COMMAND_MAX
+    now_ms = router.groups.log_time_ms(group)
+    command = Command(b"expiry/" + context.rng.randbytes(16), now_ms, b"".join(checks))
+    check_answered(await router.proposals.propose(group, command.encode(), now_ms, len(checks)))

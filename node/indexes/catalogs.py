@@ -26,8 +26,7 @@ from ..statemachine.levels import not_enabled
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.keyspace import Bounds, index_range
-from .builder import IndexBuilder
-from .expired_records import is_expired, remove_expired
+from .builder import IndexBuilder, is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
 REMOVED_AT_ONCE = 16

@@ -4,22 +4,26 @@ Version 0.2.0 could commit an entry without its claim, and `ringhold recover` ca
 protected, and two records may have it. See docs/internals/transactions.md.
 """
 
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, closing, suppress
 from typing import NamedTuple
 
-from ...api.errors import RingholdError
+from ...api.errors import Reason, RingholdError, error_for
+from ...api.proto.ringhold.internal.v1.peer_pb2 import ClaimsReply, ClaimsRequest, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ..context import NodeContext
+from ..peers.exchange import RequestLost
 from ..router.router import Router
+from ..router.scatter import Question, Refusals, ask_leaders
 from ..runtime.slices import Slice
 from ..scrub.progress import unread
 from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
 from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
-from ..storage.checksums import Damaged
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, index_range, split_index_key
+from ..storage.checksums import Damaged, decode_message
+from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, index_range, prefix, split_index_key
+from ..transactions.claims import group_of_claim
 from ..transactions.coordinator import Coordinator
-from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
 
 STEP_S_MAX = 3.0
 INDEX_WORK = 512
@@ -30,6 +34,97 @@ RECHECK_S = 5.0
 
 PAGE_PAUSE_S = 0.02
 """Between two pages of the search for the next duplicate, which no scrub throttles."""
+ENTRIES_MAX = 64
+"""The entries in one request, each of which costs one read of the engine."""
+
+HeldEntry = tuple[bytes, bytes]
+"""An entry of a unique index, and the key of the record that has it."""
+
+
+class ClaimLookup:
+    """Finds out, without a lock, whether claims name the records that have their values. It both asks and answers.
+
+    The answers are hints, because a claim changes a moment after its record.
+    """
+
+    def __init__(self, *, context: NodeContext, router: Router) -> None:
+        self._context = context
+        self._router = router
+
+    async def doubtful(self, held: Sequence[HeldEntry], deadline: float) -> list[HeldEntry]:
+        """Those entries whose claims do not name exactly their records. Raises Unavailable."""
+        partitions = self._context.topology_store.topology.partitions
+        by_group = self._unconfirmed_here(held, [group_of_claim(entry, partitions) for entry, _ in held])
+        if not by_group:
+            return []
+        question = _ClaimsQuestion(router=self._router, by_group=by_group, serve=self.serve)
+        if await ask_leaders(question, sorted(by_group), deadline=deadline, retry_until=deadline):
+            raise error_for(Reason.NO_QUORUM, "a partition with claims has not answered")
+        return sorted(question.doubtful)
+
+    def _unconfirmed_here(self, held: Sequence[HeldEntry], groups: Sequence[int]) -> dict[int, list[HeldEntry]]:
+        """The entries that a leader must be asked about, by group. Any healthy local replica can confirm a claim."""
+        prefixes = {group: prefix(Kind.CLAIM, group) for group in set(groups) if self._router.groups.is_healthy(group)}
+        placed = list(zip(groups, held, strict=True))
+        local_keys = [prefixes[group] + entry for group, (entry, _) in placed if group in prefixes]
+        local_claims = iter(self._context.engine.get_many(local_keys))
+        by_group: dict[int, list[HeldEntry]] = {}
+        for group, (entry, key) in placed:
+            if group not in prefixes or not names_only(next(local_claims), key):
+                by_group.setdefault(group, []).append((entry, key))
+        return by_group
+
+    def serve(self, request: Request) -> Reply:
+        """Answer for the groups that this node leads. Raises RingholdError if the request is invalid."""
+        entries, keys = request.claims.entries, request.claims.keys
+        if not len(entries) == len(keys) <= ENTRIES_MAX:
+            raise RingholdError("UNKNOWN_REQUEST", "the request for claims is invalid")
+        groups, reply = self._router.groups, ClaimsReply()
+        topology = self._context.topology_store.current
+        if topology is None:
+            raise error_for(Reason.NOT_READY, "this node has not joined a cluster yet")
+        for position, (entry, key) in enumerate(zip(entries, keys, strict=True)):
+            group = group_of_claim(entry, topology.partitions)
+            if not groups.is_leader(group):
+                reply.leader_hints[group] = groups.leader_hint(group)[0] or ""
+            elif not names_only(self._context.engine.get(prefix(Kind.CLAIM, group) + entry), key):
+                reply.doubtful.append(position)
+        return Reply(claims=reply)
+
+
+def names_only(stored_claim: bytes | None, key: bytes) -> bool:
+    try:
+        return stored_claim is not None and decode_message(Claim, stored_claim).keys[:] == [key]
+    except Damaged:
+        return False  # the attempt that follows reads it again, and has the replica rebuilt
+
+
+class _ClaimsQuestion(Question):
+    def __init__(
+        self, *, router: Router, by_group: dict[int, list[HeldEntry]], serve: Callable[[Request], Reply]
+    ) -> None:
+        super().__init__(router)
+        self.doubtful: set[HeldEntry] = set()
+        self._by_group = by_group
+        self._serve = serve
+
+    def _held_in(self, groups: Sequence[int]) -> list[HeldEntry]:
+        return [each for group in groups for each in self._by_group[group]]
+
+    async def ask_here(self, groups: Sequence[int]) -> Refusals:
+        return self.take(self.router.node_id, groups, self._serve(self.request(groups)))
+
+    def request(self, groups: Sequence[int]) -> Request:
+        held = self._held_in(groups)
+        return Request(claims=ClaimsRequest(entries=[entry for entry, _ in held], keys=[key for _, key in held]))
+
+    def take(self, _node: str, groups: Sequence[int], reply: Reply, /) -> Refusals:
+        if not reply.HasField("claims"):
+            raise RequestLost("the reply has no claims")
+        positions = set(reply.claims.doubtful)
+        self.doubtful.update(each for position, each in enumerate(self._held_in(groups)) if position in positions)
+        hints = reply.claims.leader_hints
+        return {group: hints[group] or None for group in groups if group in hints}
 
 
 class IndexPart(NamedTuple):

@@ -1,12 +1,16 @@
 """The service Indexes: creates, lists, rebuilds and drops declared indexes. Any gateway serves it."""
 
-from collections.abc import Iterator, Sequence
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from math import inf
 
 from ...api._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, notation_of
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
+from ...api.proto.ringhold.v1.indexes_pb2 import DeclaredIndex
 from ...ring.access import Permissions, Right
 from ...ring.feature_levels import BUILD_USERS_LEVEL, FAILED_INDEXES_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
@@ -34,7 +38,6 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .empty_builds import EmptyBuilds
 from .requested import (
     asks_for,
     asks_for_successor,
@@ -67,6 +70,10 @@ LIST_WAIT_S_MAX = 2.0
 RETRY_WAIT_S_MAX = 5.0
 RETRY_PAUSE_S = 0.1
 """How long a call that starts a failed build again waits for its end, and the pause before each look at it."""
+PROBES_MAX = 2
+"""The empty indexes that one request probes, because each probe asks every partition. Later requests do the rest."""
+
+PROBE_S_MAX = 1.0
 
 
 class IndexService:
@@ -423,3 +430,35 @@ def describe(
             failure.other_key = each.other_key
             failure.reason = f"the record {format_key(each.other_key)} has the same value"
     return described
+
+
+class EmptyBuilds:
+    """Withdraws the warning about a build without entries once later writes have given the index some."""
+
+    def __init__(self, *, context: NodeContext, catalogs: Catalogs) -> None:
+        self._context = context
+        self._catalogs = catalogs
+        self._probed_at: dict[int, float] = {}
+        self._filled: set[int] = set()
+
+    async def update(
+        self, indexes: Iterable[DeclaredIndex], catalog: Catalog, partitions: Sequence[int], deadline: float
+    ) -> None:
+        """Clears `built_empty` in those of the indexes that have had an entry since."""
+        flagged = {each.id: each for each in indexes if each.built_empty}
+        if not flagged:
+            return
+        names = {entry.id: stored_name(entry) for entry in catalog.entries}
+        self._filled.intersection_update(names)
+        self._probed_at = {each: self._probed_at.get(each, -inf) for each in names}
+        due = sorted(flagged.keys() - self._filled, key=self._probed_at.__getitem__)[:PROBES_MAX]
+        await asyncio.gather(*(self._probe(each, names[each], partitions, deadline) for each in due))
+        for index_id in self._filled.intersection(flagged):
+            flagged[index_id].built_empty = False
+
+    async def _probe(self, index_id: int, name: str, partitions: Sequence[int], deadline: float) -> None:
+        now = self._probed_at[index_id] = self._context.clock.now()
+        wait_s = min(PROBE_S_MAX, (deadline - now) / 2)
+        with suppress(RingholdError):  # the warning stays, and must not make the request fail
+            if await self._catalogs.keys_with_entries(partitions, name, now + wait_s):
+                self._filled.add(index_id)

@@ -6,11 +6,10 @@ A step may be made of outdated rows: whatever has been written since the survey 
 from ...api._internal.slicing import WORK_PER_SLICE, Sliced, per_slice
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import SurveyStep
-from ..statemachine.array_fields import array_fields_in
+from ..statemachine.array_fields import array_fields_in, nested_indexes_in
 from ..statemachine.catalog import Outline
 from ..statemachine.cost import ENTRY_WORK, ROW_WORK, entries_in
 from ..statemachine.encoding import ROW_HEAD_BYTES, stored_entries
-from ..statemachine.nested_arrays import nested_indexes_in
 from ..storage import keyspace
 from ..storage.checksums import verify_checksums
 from ..storage.engine import Reader

@@ -3,21 +3,44 @@
 A portion is read, summed and passed by the cursor without a pause, so every write is either before or after it.
 """
 
+from collections.abc import Callable, Sequence
 from contextlib import closing
+from typing import Any, NamedTuple
+
+from google.protobuf.message import DecodeError
 
 from ...api._internal.slicing import Sliced
 from ...api.limits import KIB
-from ..storage.keyspace import Kind, state_key
-from .entry_checks import check_entries
+from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupState
+from ..runtime.slices import Slice
+from ..statemachine.catalog import Outline, decode_catalog, load_copy
+from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, checking_work
+from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
+from ..statemachine.encoding import DERIVED, SIZE_BYTES, split_expiry
+from ..statemachine.history import decode_change
+from ..statemachine.index_rows import decode_postponed, is_postponed
+from ..statemachine.instants import decode_preserved
+from ..statemachine.parts import decode_decision, decode_part
+from ..statemachine.sizes import ENTRIES_AT
+from ..statemachine.stored_names import public_name
+from ..storage import keyspace
+from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksums
+from ..storage.engine import EngineView, Row
+from ..storage.keyspace import PREFIX_BYTES, Kind, dedupe_key, group_of, state_key
 from .record_checks import check_records
-from .state_checks import check_contents, check_state, counter_problem, readable_catalog, readable_state
-from .steps import Checking, DamagedPart, ScrubFinding, ScrubStep, size_of
-from .sweep import COUNTED_KINDS, ENTRY_KINDS, Sweep, listed_entries
+from .steps import Checking, DamagedPart, Decode, ScrubFinding, ScrubStep, abbreviate, check_single, parse, size_of
+from .sweep import COUNTED_KINDS, ENTRY_KINDS, Sweep, entries_end, listed_entries
 
 PORTION_ROWS_MIN = 32
 PORTION_ROWS_MAX = 1_024
 PORTION_BYTES_MAX = 128 * KIB
 """Records may consist of index entries, and summing so many bytes of those takes about 5 ms."""
+CONTENTS: dict[Kind, tuple[str, Decode[Any]]] = {
+    Kind.DEDUPE: ("the outcome of a request", decode_stored_outcome),
+    Kind.HISTORY: ("a change in the history", decode_change),
+    Kind.CATALOG: ("the catalog of indexes", decode_catalog),
+    Kind.PRESERVED: ("a row of a backup snapshot", decode_preserved),
+}
 
 
 def portion_rows(bytes_per_s: int) -> int:
@@ -96,3 +119,173 @@ def compare_counters(checking: Checking, sweep: Sweep) -> None:
         return  # the cause of any difference has been reported
     if problem := counter_problem(kind, state, sweep.count, sweep.size):
         sweep.miscounts[kind] = problem
+
+
+class CountedKind(NamedTuple):
+    """Rows that `GroupState` counts. `decode` takes the last part of a key and the value, or raises Damaged."""
+
+    name: str
+    decode: Callable[[bytes, bytes], object]
+    count_field: str
+    size_field: str = ""
+
+
+COUNTERS = {
+    Kind.PREPARED: CountedKind("prepared part", decode_part, "prepared_parts", "prepared_bytes"),
+    Kind.DECISION: CountedKind("decision", decode_decision, "decisions"),
+    Kind.CLAIM: CountedKind("claim", lambda _, stored: decode_message(Claim, stored), "claims"),
+    Kind.POSTPONED: CountedKind("postponed record", lambda _, stored: decode_postponed(stored), "postponed_records"),
+}
+
+
+def check_contents(kind: Kind, rows: Sequence[Row]) -> Sliced[list[ScrubFinding]]:
+    if kind is Kind.CLAIM and are_valid_claims(rows):
+        return []
+    findings = []
+    for stored_key, stored in rows:
+        if problem := content_problem(kind, stored_key, stored):
+            findings.append(ScrubFinding(DamagedPart.ROWS, problem, stored_key))
+        yield ROW_WORK + checking_work(stored, has_patches=False)
+    return findings
+
+
+def are_valid_claims(rows: Sequence[Row]) -> bool:
+    """Claims can be as numerous as records, so they are verified together first."""
+    try:
+        list(map(Claim.FromString, verify_checksums([stored for _, stored in rows])))
+    except (Damaged, DecodeError):
+        return False
+    return True
+
+
+def content_problem(kind: Kind, stored_key: bytes, stored: bytes) -> str:
+    """Empty if the row can be decoded. It does not name the row, because the key of a claim is a record's value."""
+    if (counted := COUNTERS.get(kind)) is not None:
+        try:
+            counted.decode(stored_key[PREFIX_BYTES:], stored)
+        except Damaged as error:
+            return f"a {counted.name}: {error}"
+        return ""
+    name, decode = CONTENTS[kind]
+    if kind is Kind.DEDUPE and stored_key >= dedupe_key(group_of(stored_key), SHARES_MINUTE, b""):
+        name, decode = "a user's share of the outcomes", decode_share
+    content = parse(stored, decode)
+    return f"{name}: {content}" if isinstance(content, str) else ""
+
+
+def counter_problem(kind: Kind, state: GroupState, count: int, size: int) -> str:
+    """How the state contradicts the number and size of the rows. Empty if it does not."""
+    if kind is Kind.ROW:
+        if (state.keys, state.bytes) == (count, size):
+            return ""
+        return f"the group should have {state.keys} records of {state.bytes} bytes but has {count} of {size}"
+    counted = COUNTERS[kind]
+    if (expected := getattr(state, counted.count_field)) != count:
+        return f"the group should have {expected} {counted.name}s but has {count}"
+    if counted.size_field and (expected := getattr(state, counted.size_field)) != size:
+        return f"the {counted.name}s should have {expected} bytes but have {size}"
+    return ""
+
+
+def check_state(view: EngineView, group: int) -> ScrubStep:
+    """Verify the state, and that it knows of the unique indexes. If it did not, writes would skip their claims."""
+    key = state_key(group)
+    findings = check_single(view, key, GroupState.FromString, DamagedPart.ROWS, "the state")
+    state = readable_state(view, group)
+    catalog = readable_catalog(view, group)
+    if state is not None and catalog is not None and state.has_unique_index != bool(catalog.unique_names):
+        description = "the state and the catalog disagree on whether there is a unique index"
+        findings.append(ScrubFinding(DamagedPart.ROWS, description, key))
+    return ScrubStep(1, len(view.get(key) or b""), findings)
+
+
+def readable_state(view: EngineView, group: int) -> GroupState | None:
+    """None if it is damaged, which `check_state` reports."""
+    state = parse(view.get(state_key(group)) or b"", GroupState.FromString)
+    return None if isinstance(state, str) else state
+
+
+def readable_catalog(view: EngineView, group: int) -> Outline | None:
+    """None if it is damaged, which `check_contents` reports."""
+    try:
+        return load_copy(view, group).outline
+    except Damaged:
+        return None
+
+
+def check_entries(checking: Checking, entries: Sequence[bytes], kind: Kind) -> Sliced[None]:
+    """Look up the suspect index or expiry entries found in rows of this kind, to name the key behind a wrong sum.
+
+    An entry and its record are compared in one view. They change in one batch unless the record is marked as postponed,
+    so concurrent writes cause no finding.
+    """
+    problem_of = missing_entry_problem if kind is Kind.ROW else stray_entry_problem
+    left = list(reversed(entries))
+    while left:
+        slice_ = Slice(now=checking.now, work_max=SLICE_WORK_MAX)
+        findings = []
+        with closing(checking.open_view()) as view:
+            while left and not slice_.is_over:
+                entry = left.pop()
+                if problem := problem_of(view, entry):
+                    findings.append(ScrubFinding(DamagedPart.ROWS, problem, entry))
+                slice_.spend(len(entry) + 2 * ROW_WORK)
+        yield checking.report(ScrubStep(0, 0, findings))
+
+
+def missing_entry_problem(view: EngineView, entry: bytes) -> str:
+    """Empty unless the entry is missing although an intact record lists it."""
+    if view.get(entry) is not None:
+        return ""
+    try:
+        name, key = split_entry(entry)
+    except ValueError:
+        return ""  # its record has been reported as unreadable
+    if why_not_listed(view, entry, key):
+        return ""
+    if entry[0] == Kind.EXPIRY:
+        return f"the record of {abbreviate(key)} has no expiry entry"
+    if is_postponed(view, keyspace.group_of(entry), key):
+        return ""
+    return f"the record of {abbreviate(key)} has no entry in index {name}"
+
+
+def stray_entry_problem(view: EngineView, entry: bytes) -> str:
+    """Empty unless the entry exists although no intact record lists it."""
+    try:
+        name, key = split_entry(entry)
+    except ValueError as error:
+        return f"an index entry can't be read: {error}"
+    reason = why_not_listed(view, entry, key)
+    if not reason or view.get(entry) is None:
+        return ""
+    if entry[0] == Kind.EXPIRY:
+        return f"an expiry entry for {abbreviate(key)} does not match its record"
+    if is_postponed(view, keyspace.group_of(entry), key):
+        return ""
+    return f"an entry of index {name} for {abbreviate(key)}: {reason}"
+
+
+def split_entry(entry: bytes) -> tuple[str, bytes]:
+    """The name of its index, if any, and the key of its record. Raises ValueError."""
+    if entry[0] == Kind.EXPIRY:
+        return "", keyspace.split_expiry_key(entry)[1]
+    _, name, _, key = keyspace.split_index_key(entry)
+    return public_name(name), key
+
+
+def why_not_listed(view: EngineView, entry: bytes, key: bytes) -> str:
+    """Empty if the record is intact and lists the entry."""
+    stored = view.get(keyspace.row_key(keyspace.group_of(entry), key))
+    if stored is None:
+        return "the record does not exist"
+    if isinstance(problem := parse(stored, bytes), str):
+        return f"the record: {problem}"
+    listed = entry[PREFIX_BYTES : len(entry) - len(key)]
+    if entry[0] == Kind.EXPIRY:
+        is_listed = 0 < split_expiry(stored[HEADER_BYTES:])[1] == int.from_bytes(listed)
+    else:
+        # This avoids parsing thousands of other entries. No escaped name or value can imitate the size's zero byte.
+        sizes = [(mark | len(listed)).to_bytes(SIZE_BYTES) for mark in (DERIVED, 0)]
+        is_listed = any(stored.find(size + listed, ENTRIES_AT, entries_end(stored)) >= 0 for size in sizes)
+    return "" if is_listed else "the record does not have this value"

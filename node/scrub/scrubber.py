@@ -21,21 +21,23 @@ from ..context import NodeContext
 from ..own_records.saved_tallies import TALLY_PREFIX
 from ..replication.log_clocks import CLOCKS_KEY
 from ..replication.pacer import Job
+from ..replication.replicas import ReplicaSet
 from ..replication.replication import Replication
+from ..replication.write_loop import WriteLoop
 from ..runtime.clock import Clock
 from ..snapshots.throttle import SnapshotThrottle
 from ..storage import keyspace
-from ..storage.checksums import Damaged
-from ..storage.engine import WriteBatch
-from ..storage.keyspace import SWEEP_KEY
+from ..storage.checksums import HEADER_BYTES, Damaged
+from ..storage.engine import Engine, WriteBatch
+from ..storage.keyspace import SWEEP_KEY, state_key
 from ..storage.replica_records import GONE, HEALTHY
 from .comparison import GroupComparison, ReplicaComparison
 from .differences import difference_text
 from .group_checks import check_group, portion_rows
-from .live_sweep import LiveSweep
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, FailedComparisons, ScrubPass, ScrubRecord, Stage
 from .steps import LOOP_SHARE, Checking, DamagedPart, ScrubFinding, ScrubStep
+from .sweep import Sweep
 
 FIRST_PASS_DELAY_S = 60.0
 """The time from the start of the process to the first scrub in the background."""
@@ -118,6 +120,77 @@ class ScrubThrottle:
         size = max(size, int(min(worked_s, WORKED_S_MAX) * BYTES_PER_WORKED_S))
         self._due = max(self._due, now) + size / (haste * self._bytes_per_s)
         await self._clock.sleep(self._due - now)
+
+
+class LiveSweep:
+    """Keeps one sweep in step with the writes to its replica, also while its scrub is paused.
+
+    The sweep of the background scrub `is_stored`, so that it survives a crash.
+    """
+
+    def __init__(self, *, engine: Engine, replica_set: ReplicaSet, write_loop: WriteLoop, is_stored: bool) -> None:
+        self._engine = engine
+        self._replica_set = replica_set
+        self._write_loop = write_loop
+        self._is_stored = is_stored
+        self._sweep: Sweep | None = None
+        self._state_key = b""
+        self._replica_record: object = None
+        """Stands for the rows: a snapshot replaces both."""
+
+    def of(self, group: int) -> Sweep:
+        """The unfinished sweep of a healthy replica, or else a new one."""
+        sweep = self._valid_sweep()
+        if sweep is None or sweep.group != group:
+            sweep = Sweep(group)
+            self._hold(sweep)
+        return sweep
+
+    def resume(self, group: int) -> None:
+        """Continue the stored sweep if it fits the group's rows. Call it before the first write. Raises Damaged."""
+        stored = self._engine.get(SWEEP_KEY)
+        if stored is not None and self._replica_set.is_healthy(group):
+            sweep = Sweep.decode(stored)
+            if (sweep.group, sweep.state_checksum) == (group, self._state_checksum(group)):
+                self._hold(sweep)
+
+    def discard(self) -> None:
+        if self._sweep is not None:
+            self._write_loop.before_write.remove(self._follow)
+            self._sweep = None
+
+    def encode(self) -> bytes | None:
+        """What to store under SWEEP_KEY now."""
+        sweep = self._valid_sweep()
+        if sweep is None:
+            return None
+        sweep.state_checksum = self._state_checksum(sweep.group)
+        return sweep.encode()
+
+    def _hold(self, sweep: Sweep) -> None:
+        self.discard()
+        self._sweep = sweep
+        self._state_key = state_key(sweep.group)
+        self._replica_record = self._replica_set.records[sweep.group]
+        self._write_loop.before_write.append(self._follow)
+
+    def _valid_sweep(self) -> Sweep | None:
+        sweep = self._sweep
+        if sweep is None or self._replica_set.records[sweep.group] is not self._replica_record:
+            return None
+        return sweep
+
+    def _state_checksum(self, group: int) -> bytes:
+        return (self._engine.get(state_key(group)) or b"")[:HEADER_BYTES]
+
+    def _follow(self, batch: WriteBatch) -> None:
+        state = batch.changes.get(self._state_key)  # no row changes without the state of its group
+        if state is None or (sweep := self._valid_sweep()) is None:
+            return
+        sweep.follow(self._engine, batch.changes)
+        if self._is_stored:
+            sweep.state_checksum = state[:HEADER_BYTES]
+            batch.put(SWEEP_KEY, sweep.encode())
 
 
 class Scrubber:

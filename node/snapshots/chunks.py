@@ -18,10 +18,9 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
 from ..statemachine.instants import LISTED_MAX
-from ..storage.checksums import Damaged, decode_message
+from ..storage.checksums import Damaged, decode_message, verify_rows
 from ..storage.engine import KeyRange, Reader, Row, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, prefix
-from ..storage.row_checks import verify_rows
 from ..storage.space import row_disk_bytes
 from ..storage.tables import TablePart
 

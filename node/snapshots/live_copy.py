@@ -10,9 +10,9 @@ from itertools import islice
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, SnapshotRequest
 from ..statemachine.contract import load_state
+from ..storage.checksums import verify_rows
 from ..storage.engine import KeyRange, Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, state_key
-from ..storage.row_checks import verify_rows
 from . import chunks
 from .changed_keys import ChangedKeys
 from .chunks import SnapshotRows, checksum_of, key_of, snapshot_ranges, value_of

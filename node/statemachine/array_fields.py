@@ -4,21 +4,30 @@ In all other fields, each condition of a filter speaks of the same value, so a l
 parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
 that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
 
-Indexes with entries from nested arrays (nested_arrays.py) are noted in the same way. Gaps (index_gaps.py) need no
+Indexes with entries from nested arrays are noted in the same way. Gaps (index_gaps.py) need no
 survey, because an index counts as gapless only if it has been tracked since its build began.
 """
 
+import re
 from bisect import bisect_left
 from collections.abc import Iterable, MutableSequence, Sequence
 
-from ...api._internal.indexes.index_definitions import FIELDS_MAX
+from ...api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
+from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
 from ..storage.keyspace import END, escaped_fields
 from .catalog import Outline
+from .encoding import stored_entries, value_of
 
 NOT_BEGUN = GroupState.SURVEY_UNSPECIFIED
 UNDER_WAY = GroupState.SURVEY_UNDER_WAY
 DONE = GroupState.SURVEY_DONE
+SEARCHED_BYTES_MAX = 64 * KIB
+"""A larger value with two opening brackets counts as nested, because searching it would stall the node (P8)."""
+
+# These match the reversed text: a pattern that begins with a rare literal is searched many times faster.
+_INNER_ARRAY = re.compile(rb"\[\s*+[\[,]")
+_NAME_OF_ARRAY = re.compile(rb'\[(?=\s*+:\s*+"([^"]*+)"(\\?))')
 
 
 def field_number(index_id: int, place: int) -> int:
@@ -41,6 +50,42 @@ def array_fields_in(entries: Sequence[bytes], outline: Outline) -> list[int]:
         places = [place for place, column in zip(range(count), columns, strict=False) if len(set(column)) > 1]
         found += [field_number(outline.ids[position], place) for place in places]
     return found
+
+
+def nested_indexes_in(content: bytes, outline: Outline) -> list[int]:
+    """The ids of the indexes in which a record may have an entry from an array within an array. Raises Damaged.
+
+    `{"a": [[5]]}` has the entry 5 but does not match `{"a": 5}`, so a count in such an index must read the records
+    (P19). This searches the JSON text, and may name too many indexes, but never too few. The result is replicated
+    state, and must not change without a new feature level.
+    """
+    value = value_of(content)
+    if value.find(b"[") == value.rfind(b"["):
+        return []
+    names = None
+    if len(value) <= SEARCHED_BYTES_MAX:
+        backwards = value[::-1]
+        if not _INNER_ARRAY.search(backwards):
+            return []
+        names = _names_of_arrays(backwards)
+    found = []
+    for index in dict.fromkeys(entry.partition(END)[0] for entry in stored_entries(content)):
+        position = outline.declared_by_entry_name.get(index + END)
+        if position is not None and (names is None or names & _names_on_paths(outline.definitions[position])):
+            found.append(outline.ids[position])
+    return found
+
+
+def _names_of_arrays(backwards: bytes) -> set[bytes] | None:
+    """The members whose values are arrays. None if a name has an escape sequence, and so could be any name."""
+    found = set(_NAME_OF_ARRAY.findall(backwards))
+    if any(backslash or b"\\" in name for name, backslash in found):
+        return None
+    return {name[::-1] for name, _ in found}
+
+
+def _names_on_paths(definition: IndexDefinition) -> set[bytes]:
+    return {name.encode() for field in definition.fields for step in field.steps for name in step.member_names}
 
 
 class ArrayFields:

@@ -20,7 +20,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
 from ..storage import keyspace
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
-from .array_fields import UNDER_WAY, ArrayFields, array_fields_in
+from .array_fields import UNDER_WAY, ArrayFields, array_fields_in, nested_indexes_in
 from .catalog import (
     BUILDING,
     DERIVING,
@@ -44,7 +44,6 @@ from .encoding import (
     SIZE_BYTES,
     stored_entries,
 )
-from .nested_arrays import nested_indexes_in
 from .operations import SET, Operation
 from .parts import Parts
 from .row_splicing import split_entry_list, split_row

@@ -12,6 +12,8 @@ from typing import TypeVar
 from google.protobuf.message import DecodeError, Message
 from xxhash import xxh3_64_digest
 
+from .keyspace import Kind
+
 FORMAT = 1
 HEADER_BYTES = 9
 
@@ -20,6 +22,8 @@ _header_of = itemgetter(slice(HEADER_BYTES))
 _payload_of = itemgetter(slice(HEADER_BYTES, None))
 
 MessageKind = TypeVar("MessageKind", bound=Message)
+KINDS_WITHOUT_VALUES = (Kind.INDEX, Kind.EXPIRY)
+"""Their rows are only keys, and have no checksum."""
 
 
 class Damaged(Exception):
@@ -58,3 +62,11 @@ def decode_message(kind: type[MessageKind], stored: bytes) -> MessageKind:
         return kind.FromString(verify_checksum(stored))
     except DecodeError as error:
         raise Damaged(f"a stored {kind.__name__} can't be decoded") from error
+
+
+def verify_rows(kind: int, values: Sequence[bytes]) -> None:
+    """Verify stored rows before they are sent to another node, so that damage does not spread. Raises Damaged."""
+    if kind not in KINDS_WITHOUT_VALUES:
+        verify_checksums(values)
+    elif any(values):
+        raise Damaged("an index entry has a value")

@@ -4,6 +4,7 @@ They return no value, so nothing that a node decides can be stale because of the
 """
 
 import asyncio
+import resource
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -18,6 +19,7 @@ THREADS = 16
 STALL_S_MAX = 0.5
 """If no read ends for this long, nobody waits any longer. A hung disk then stops the event loop, so that other nodes
 take over. Otherwise this one would keep its leaderships and answer nothing."""
+_THREAD: int | None = getattr(resource, "RUSAGE_THREAD", None)
 
 
 @dataclass(slots=True, eq=False)
@@ -133,3 +135,15 @@ def release(jobs: Sequence[Job]) -> None:
     for job in jobs:
         if not job.done.done():
             job.done.set_result(None)
+
+
+def disk_reads_of_thread() -> int | None:
+    """The kernel's count of this thread's disk reads, for `Engine.disk_reads`.
+
+    Only Linux counts by thread, and not in every sandbox or on every file system.
+    """
+    if _THREAD is None:
+        return None
+    usage = resource.getrusage(_THREAD)
+    # This thread has written files when it opened the engine, so no written block means that nothing is counted.
+    return usage.ru_inblock + usage.ru_majflt if usage.ru_oublock else None

@@ -6,9 +6,11 @@ Nothing is logged or locked. See "Queries across shards" in docs/internals/trans
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, pairwise
+from itertools import chain, islice, pairwise
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -58,10 +60,20 @@ from ..statemachine.range_checks import (
 from ..statemachine.records import RecordStateMachine, version_of
 from ..statemachine.staged import StagedBatch
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, bounds_after, escape, group_of, prefix, row_key
+from ..storage.engine import Engine, Reader, WriteBatch
+from ..storage.keyspace import (
+    END,
+    PREFIX_BYTES,
+    Bounds,
+    Kind,
+    bounds_after,
+    escape,
+    group_of,
+    prefix,
+    row_key,
+    split_expiry_key,
+)
 from .plans import group_of_key
-from .recent_changes import KEY_OVERHEAD_BYTES, RecentChanges, RecordedWrite
 
 OBSERVER_S_MAX = 3.0
 SLOW_OBSERVER_S_MAX = 30.0
@@ -76,6 +88,84 @@ OBSERVER_ID_BYTES = 16
 
 PAGE_MATCHES_MAX = 1_000
 PAGE_BYTES_MAX = MIB
+CHANGES_BYTES_MAX = 16 * MIB
+"""Beyond this size the oldest changes are dropped, and the transactions that needed them validate again."""
+
+KEY_OVERHEAD_BYTES = 96
+
+OBSERVED_KINDS = frozenset((Kind.ROW, Kind.INDEX, Kind.POSTPONED))
+
+
+class RecordedWrite(NamedTuple):
+    """The stored keys that one engine write has changed, apart from the rows of which it changed only the expiry."""
+
+    keys: list[bytes]
+    expiries: dict[bytes, int]
+    """The new expiry of each such row, by its stored key."""
+
+    @property
+    def size(self) -> int:
+        return sum(len(key) + KEY_OVERHEAD_BYTES for key in (*self.keys, *self.expiries))
+
+
+class RecentChanges:
+    """The stored keys that each engine write has changed. A position is the number of writes recorded before it.
+
+    All observers share this list and search it themselves, so the cost of a write does not depend on their number.
+    """
+
+    def __init__(self, before_write: list[Callable[[WriteBatch], None]], engine: Reader) -> None:
+        self._before_write = before_write
+        self._engine = engine
+        self._writes: deque[RecordedWrite] = deque()
+        self._first = 0
+        self._bytes = 0
+
+    def start(self) -> int:
+        """Records all further writes until `stop`, and returns the current position."""
+        if self._record not in self._before_write:
+            self._before_write.append(self._record)
+        return self._first + len(self._writes)
+
+    def stop(self) -> None:
+        self._before_write.remove(self._record)
+        self.drop_before(self._first + len(self._writes))
+
+    def since(self, position: int) -> list[RecordedWrite] | None:
+        """Returns the writes after a position, the oldest first, or None if some were dropped."""
+        if position < self._first:
+            return None
+        return list(islice(reversed(self._writes), self._first + len(self._writes) - position))[::-1]
+
+    def drop_before(self, position: int) -> None:
+        while self._first < position:
+            self._bytes -= self._writes.popleft().size
+            self._first += 1
+
+    def _record(self, batch: WriteBatch) -> None:
+        expiries = self._touched_rows(batch)
+        keys = [key for key in batch.changes if key[0] in OBSERVED_KINDS and key not in expiries]
+        if keys or expiries:
+            self._writes.append(write := RecordedWrite(keys, expiries))
+            self._bytes += write.size
+            while self._bytes > CHANGES_BYTES_MAX:
+                self.drop_before(self._first + 1)
+
+    def _touched_rows(self, batch: WriteBatch) -> dict[bytes, int]:
+        """Returns the new expiry of each row that keeps its version and content."""
+        entries = [each for each in batch.changes if each[0] == Kind.EXPIRY]
+        expiries = {}
+        for key in {row_key(group_of(each), split_expiry_key(each)[1]) for each in entries}:
+            if not (new := batch.changes.get(key)) or not (old := self._engine.get(key)):
+                continue
+            try:
+                row, expiry_ms = split_expiry(verify_checksum(new))
+                old_row, _ = split_expiry(verify_checksum(old))
+            except Damaged:  # a write that replaces a damaged row counts as a change
+                continue
+            if row == old_row:
+                expiries[key] = expiry_ms
+        return expiries
 
 
 class NotComparable(Exception):

@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import gateway
 from ringhold.node.query.execution import guarded_queries
 from ringhold.node.replication import expiry
-from ringhold.node.transactions import observers, recent_changes
+from ringhold.node.transactions import observers
 from ringhold.ring.topology import FEATURE_LEVEL
 
 
@@ -52,7 +52,7 @@ async def test_an_observer_notices_every_change_in_its_ranges_and_no_other(monke
 
         assert await answer_after(node, pass_time(observers.OBSERVER_S_MAX + 1)) == "LOST"
         with monkeypatch.context() as small:
-            small.setattr(recent_changes, "CHANGES_BYTES_MAX", 0)
+            small.setattr(observers, "CHANGES_BYTES_MAX", 0)
             assert await answer_after(node, write(node, b"u/x", 1)) == "LOST"
         drop = node.indexes.drop(indexes_pb2.DropIndexRequest(name="n"), soon(node), None)
         assert await answer_after(node, drop, settled(node)) == "LOST"

@@ -1,7 +1,7 @@
 """Decides whether an index *covers* a filter: every record with an entry in the selected ranges matches it.
 
 A count then needs no records. The exception are entries from nested arrays, of which only leaders know
-(statemachine/nested_arrays.py). A condition that this module does not understand is not covered.
+(statemachine/array_fields.py). A condition that this module does not understand is not covered.
 """
 
 from ....api._internal.filters.conditions import Compare, Condition, Exists, Not, OneOf, Or

@@ -29,13 +29,12 @@ from rocksdict import WriteBatch as NativeBatch
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
-from ..disk_reads import disk_reads_of_thread
 from ..engine import CompactionSpace, EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import WarmingThreads
+from ..warming_threads import WarmingThreads, disk_reads_of_thread
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number

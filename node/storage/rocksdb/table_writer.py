@@ -18,8 +18,8 @@ from typing import NamedTuple
 from rocksdict import Rdict, SstFileWriter
 
 from ....api._internal.host.system import now_s
+from ..checksums import verify_rows
 from ..engine import Row
-from ..row_checks import verify_rows
 from ..tables import TablePart
 from .options import open_checkpoint, table_options
 from .views import scan_forward

@@ -15,13 +15,12 @@ from math import inf
 from pathlib import Path
 
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
-from ..disk_reads import disk_reads_of_thread
 from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import WarmingThreads
+from ..warming_threads import WarmingThreads, disk_reads_of_thread
 from .file import SqliteFile, SqliteView
 from .maintenance import Maintenance
 from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file

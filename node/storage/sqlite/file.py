@@ -10,10 +10,9 @@ from ....api._internal.host.durability import sync_folder
 from ..engine import EngineFailed, KeyRange, Row, ViewClosed, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from . import tables
-from .connections import SqliteReader, SqliteWriter
+from .connections import SqliteReader, SqliteWriter, WarmingReaders
 from .settings import SqliteConfig
 from .wal import WriteAheadLog
-from .warming_readers import WarmingReaders
 
 
 class SqliteView:

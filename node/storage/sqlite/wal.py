@@ -31,9 +31,8 @@ from contextlib import ExitStack
 from ....api._internal.host.system import sync_content
 from ..engine import EngineFailed
 from ..failure import StickyFailure, engine_failure
-from .connections import SqliteReader, SqliteWriter
+from .connections import SqliteReader, SqliteWriter, WarmingReaders
 from .settings import PAGE_BYTES, SqliteConfig, configure, connect
-from .warming_readers import WarmingReaders
 
 PAGES_MIN = 64
 """The free space is checked after this many pages. A shorter WAL needs no checkpoint, however full the device is."""
