@@ -1,6 +1,6 @@
 """The command `ringhold`, also as `python -m ringhold`.
 
-What signals do is settled first, and only then is the rest imported, which takes most of a start.
+Signal handling is set up first, because importing the rest takes most of the start-up time.
 """
 
 import sys

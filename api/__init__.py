@@ -1,1 +1,1 @@
-"""The side of clients. Programs use `client`, `bulk`, `backup`, `errors`, `limits` and `proto`, never `_internal`."""
+"""The client side. Applications use `client`, `bulk`, `backup`, `errors`, `limits` and `proto`, never `_internal`."""

@@ -47,7 +47,7 @@ class Signature:
 
     @classmethod
     def parse(cls, header: str) -> Self:
-        """Raises NotAuthenticated."""
+        """Parses the header. Raises NotAuthenticated."""
         try:
             content = b64decode(header, validate=True)
         except ValueError:

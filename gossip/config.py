@@ -132,7 +132,7 @@ class GossipConfig:
                 raise ValueError(f"gossip: {rule}")
 
     def with_timeout_factor(self, factor: float) -> "GossipConfig":
-        """For distant members: everything that waits for an answer takes `factor` times as long."""
+        """Returns the configuration for distant members: every wait for an answer takes `factor` times as long."""
         return replace(
             self,
             probe_interval_s=self.probe_interval_s * factor,
@@ -156,12 +156,12 @@ BODY_BYTES_MAX = 256 * KIB
 
 
 def local() -> GossipConfig:
-    """For nodes on one machine. A lost message means that a process has exited, so failures can be detected faster."""
+    """The preset for one machine. A lost message means that a process has exited, so failures are detected faster."""
     return GossipConfig(
         suspicion_min_factor=3.0, suspicion_max_factor=3.0, reconnect_interval_s=5.0, replace_after_s=2.0
     )
 
 
 def lan() -> GossipConfig:
-    """For nodes in one data centre. These are the defaults."""
+    """The preset for one data centre, which has the defaults."""
     return GossipConfig()

@@ -46,7 +46,7 @@ ID_HEADER = "Ringhold-Cluster-Id"
 
 CLIENT_KEEPALIVE_S = 30.0
 SERVER_KEEPALIVE_S = 75.0
-"""For the server's AppRunner. Longer than the client's, so that the server never closes a connection in use."""
+"""The keepalive of the server's AppRunner. It exceeds the client's, so the server never closes a connection in use."""
 
 BODY_TIMEOUT_S = 5.0
 """The timeout for receiving the body of a request."""

@@ -17,7 +17,7 @@ import msgspec
 ACCESS_BYTES_MAX = 1024 * 1024
 """The largest encoding of users, roles and tokens. A token takes about 150 bytes. They are stored with the topology.
 
-Ended sessions do not count, or users without any right could take the room that administrators need.
+Ended sessions do not count, or users without permissions could take the room that administrators need.
 """
 
 SCOPE_BYTES_MAX = 1_024
@@ -28,9 +28,9 @@ HASH_BYTES = 32
 TOKEN_ID_CHARACTERS = 12
 SESSION_ID_BYTES = 16
 ENDED_SESSIONS_MAX = 32
-"""For each token."""
+"""The ended sessions that are listed for each token."""
 SINGLY_ENDED_SESSIONS_MAX = 4_096
-"""Of all tokens, without the first id of each. An id takes 27 bytes."""
+"""The ended sessions of all tokens together, without the first id of each. An id takes 27 bytes."""
 BEFORE_ALL_SESSIONS = bytes(SESSION_ID_BYTES)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
 UNKNOWN_RIGHT_PREFIX = "unknown-"
@@ -44,7 +44,7 @@ class InvalidAccessRules(ValueError):
 class Right(StrEnum):
     """What a grant allows. `READ`, `WRITE`, `WATCH` and `QUOTA` concern keys, `QUERY` and `INDEX` index names.
 
-    A right of a later release is no member. It has its number in the API, as in `Right("unknown-12")`, and clients and
+    A permission of a later release is no member. It has its API number, as in `Right("unknown-12")`, and clients and
     backups carry it unchanged.
     """
 
@@ -62,14 +62,14 @@ class Right(StrEnum):
     BACKUP = "backup"
     """Making backups, which have all records, users and hashes of tokens."""
     ADMIN = "admin"
-    """All other rights for all keys and indexes, and changes of the rules themselves."""
+    """All other permissions for all keys and indexes, and changes of the rules themselves."""
 
     __hash__ = str.__hash__
-    """That of Enum is a Python function, which each request would call."""
+    """Enum's own hash is a Python function, which each request would call."""
 
     @classmethod
     def _missing_(cls, value: object) -> "Right | None":
-        """A number that this release knows gives its member, so it reads the backups of a release that did not."""
+        """Resolves "unknown-N". A known number gives its member, so backups of earlier releases are read correctly."""
         if not isinstance(value, str) or (numbered := NUMBERED_RIGHT.fullmatch(value)) is None:
             return None
         if known := RIGHT_NAMES.get(int(numbered[1])):
@@ -92,14 +92,14 @@ RIGHT_NAMES = {
     10: Right.BACKUP,
     11: Right.QUOTA,
 }
-"""By their numbers in auth.proto."""
+"""The permissions by their numbers in auth.proto."""
 KNOWN_RIGHTS = frozenset(Right)
 SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Allows a right for all keys, or names of indexes, that start with `prefix`."""
+    """Gives a permission for all keys, or names of indexes, that start with `prefix`."""
 
     right: Right
     prefix: bytes = b""
@@ -137,7 +137,7 @@ ADMIN_ROLE = Role("admin", (Grant(Right.ADMIN),))
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A person or a program, with the names of its roles."""
+    """A person or an application, with the names of its roles."""
 
     name: str
     roles: tuple[str, ...] = ()
@@ -210,7 +210,7 @@ class EndSession:
 
 
 def has_ended(session_id: bytes, ended: Sequence[bytes]) -> bool:
-    """`ended` are the ids that the rules have for the session's token.
+    """Whether a console session has ended. `ended` are the ids that the rules list for the session's token.
 
     The first one also stands for all earlier sessions. So a list can drop its first ids without a look at any clock.
     """
@@ -218,7 +218,7 @@ def has_ended(session_id: bytes, ended: Sequence[bytes]) -> bool:
 
 
 def _shortened(ended: Mapping[str, tuple[bytes, ...]]) -> dict[str, tuple[bytes, ...]]:
-    """Where the ids of all tokens are too many, the tokens with the oldest sessions keep only their last one."""
+    """Trims the ended sessions if they are too many: the tokens with the oldest ones keep only their last id."""
     shortened, room = {}, SINGLY_ENDED_SESSIONS_MAX
     for token_id, ids in sorted(ended.items(), key=lambda each: each[1][-1], reverse=True):
         room -= len(ids) - 1
@@ -232,7 +232,7 @@ AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers |
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """All rights of one user. `prefixes` are those for which each right is granted.
+    """All permissions of one user. `prefixes` has the prefixes for which each is granted.
 
     Each limit is the highest among the user's roles that have it; 0 if none does. `reserved_names` is the same for all
     users: the prefixes of names for which somebody may declare indexes, each with the prefixes that those users write.
@@ -245,7 +245,7 @@ class Permissions:
     reserved_names: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
 
     def allows(self, right: Right, subject: bytes = b"") -> bool:
-        """Whether the user has a right for `subject`: a key, or the name of an index.
+        """Whether the user has a permission for `subject`: a key, or the name of an index.
 
         >>> orders = Permissions("shop", {Right.READ: (b"orders/",), Right.WRITE: ()})
         >>> orders.allows(Right.READ, b"orders/7"), orders.allows(Right.WRITE, b"orders/7")
@@ -256,7 +256,7 @@ class Permissions:
     def would_take_name(self, name: bytes, key: bytes) -> bool:
         """Whether an explicit entry of a record would use a name of other users, who can't even remove the entry.
 
-        The right to query all names gives none of them to the user. One who may write all keys of a name's holders
+        Permission to query all names gives the user none of them. One who may write all keys of a name's holders
         could harm them anyway, so nothing is reserved against it.
 
         >>> rights = {Right.QUERY: (b"",), Right.INDEX: (), Right.WRITE: (b"a/", b"b/1")}
@@ -323,12 +323,12 @@ class AccessRules:
         return document
 
     def _document_without_sessions(self) -> dict[str, object]:
-        """Limits appear only in roles that have one: release 8549a2d rejects these fields."""
+        """The JSON without ended sessions. Only roles with limits have those fields, which release 8549a2d rejects."""
         roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
         return {"users": self.users, "roles": roles, "tokens": self.tokens}
 
     def permissions(self) -> Mapping[str, Permissions]:
-        """The rights of each user, by name."""
+        """The permissions of each user, by name."""
         return PermissionsByUser(self)
 
     def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":  # noqa: C901 - a case for each kind
@@ -369,7 +369,7 @@ class AccessRules:
 
 
 class PermissionsByUser(Mapping[str, Permissions]):
-    """Computes the rights of a user when they are first needed: for all at once it would take users times grants."""
+    """Computes a user's permissions on first use, because doing so for all would take users times grants."""
 
     def __init__(self, rules: AccessRules) -> None:
         self._roles_by_name = {role.name: role for role in (ADMIN_ROLE, *rules.roles)}
@@ -394,7 +394,7 @@ class PermissionsByUser(Mapping[str, Permissions]):
 
     @cached_property
     def _reserved_names(self) -> dict[bytes, tuple[bytes, ...]]:
-        """The right for all names reserves none, and neither does that of a user who may write nothing."""
+        """Maps reserved prefixes of index names to their holders' keys. A grant for all names reserves none."""
         names_of: dict[str, set[bytes]] = {}
         keys_of: dict[str, set[bytes]] = {}
         for name, role in self._roles_by_name.items():
@@ -418,11 +418,11 @@ class PermissionsByUser(Mapping[str, Permissions]):
 
 
 def permissions_of(user: str, grants: Iterable[Grant]) -> Permissions:
-    """The rights of a user with these grants."""
+    """The permissions of a user with these grants."""
     prefixes: dict[Right, list[bytes]] = {right: [] for right in Right}
     for grant in grants:
         for right in Right if grant.right is Right.ADMIN else (grant.right,):
-            prefixes.setdefault(right, []).append(grant.prefix)  # a client can have a right of a later release
+            prefixes.setdefault(right, []).append(grant.prefix)  # a client can have a permission of a later release
     return Permissions(user, {right: tuple(some) for right, some in prefixes.items()})
 
 

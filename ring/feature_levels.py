@@ -8,15 +8,15 @@ See "Feature levels" in docs/internals/cluster.md.
 SELECTION_LEVEL = 2
 """Queries select by the fields of a declared index."""
 SHARES_LEVEL = 2
-"""All nodes answer with shares, and accept the page tokens that clients make."""
+"""All nodes answer with partial results, and accept the page tokens that clients make."""
 OWNER_LEVEL = 2
 """The commands of clients have an owner."""
 INDEXES_LEVEL = 2
-"""Declared indexes, and the right to create them."""
+"""Declared indexes, and the permission to create them."""
 TRANSACTIONS_LEVEL = 2
 """Transactions over partitions."""
 BACKUPS_LEVEL = 2
-"""Instants, restoring, and the right to make backups."""
+"""Consistent snapshots, restoring, and the permission to make backups."""
 ROLE_LIMITS_LEVEL = 2
 """Roles limit the requests and the written bytes of their users."""
 DIVIDED_ENTRIES_LEVEL = 2
@@ -37,7 +37,7 @@ CHECKED_GRANTS_LEVEL = 3
 UNSTORED_REPORTS_LEVEL = 3
 """A part is stored without its report, so followers do not try its branches."""
 CONTINUOUS_BACKUPS_LEVEL = 3
-"""Journals, points, and the modes of a frozen cluster and a standby."""
+"""Journals, restore points, and the modes of a frozen cluster and a standby."""
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them, so it refuses no record."""
 REBUILDS_LEVEL = 3
@@ -72,11 +72,11 @@ READ_TOKENS_LEVEL = 4
 QUERY_ACTIONS_LEVEL = 4
 """`patch_first`, and the delete of a query."""
 QUERY_SHARES_LEVEL = 4
-"""All nodes answer `Queries/Query` with shares."""
+"""All nodes answer `Queries/Query` with partial results."""
 JOINT_CONFIGURATIONS_LEVEL = 4
 """A group changes several voters at once."""
 WITNESSES_LEVEL = 4
-"""Journals note the instants between their points, which proves that both are of one history."""
+"""Journals note the consistent snapshots between their restore points, which proves that both are of one history."""
 SLOTS_LEVEL = 4
 """Named slots, a standby whose records expire only with those of its source, and modes that a recovery has set."""
 SURVEYS_LEVEL = 4

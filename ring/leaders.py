@@ -96,7 +96,7 @@ class LeaderBalance:
         return bool(chain)
 
     def _steps_across_hosts(self, donors: Sequence[int], node: int, visited: Container[int]) -> Iterator[ChainStep]:
-        """A node that gains a leadership passes one on, or keeps it while another node of its host passes one on."""
+        """The steps from a node that gains a leadership: it passes one on, or another node of its host does."""
         if node == ANY_DONOR:
             givers = donors
         elif self._can_take(node):

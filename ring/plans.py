@@ -166,7 +166,7 @@ def _warnings(topology: Topology) -> Iterator[str]:
 
 
 def _shared_places(topology: Topology, at: str, place: str, place_of: Mapping[str, str]) -> Iterator[str]:
-    """Yields nothing if the zones or hosts of the nodes are not configured."""
+    """Warns of replicas that share a zone or a host, unless the nodes have none configured."""
     places = {place_of[node.id] for node in topology.nodes if node.state in ELIGIBLE_STATES and not node.cordoned}
     if not any(place_of[node.id] for node in topology.nodes if node.state in ELIGIBLE_STATES):
         return

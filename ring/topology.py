@@ -1,7 +1,7 @@
 """The topology: the nodes of the cluster and the target nodes of each partition, as an immutable value with an epoch.
 
 It is stored in the system group and changes only by committed commands. Readers use the stored targets and never
-compute them. The constructors validate their arguments, so every object is valid. See docs/internals/architecture.md.
+compute them. The constructors validate their arguments, so every object is valid. See docs/internals/cluster.md.
 """
 
 from bisect import bisect_left
@@ -29,12 +29,12 @@ EPOCH_JUMP_MAX = 2**32
 
 FEATURE_LEVEL_MAX = 2**31 - 1
 QUOTAS_MAX = 100
-"""Each replica keeps a tally for each quota, and nodes exchange those of their leaders."""
+"""Each replica keeps a usage counter for each quota, and nodes exchange those of their leaders."""
 
 QUOTA_PREFIX_BYTES_MAX = 256
 QUOTA_BYTES_MAX = 2**53 - 1
 HEAL_AFTER_S_DEFAULT = 600
-"""That of a new cluster: longer than a machine needs to reboot."""
+"""The setting of a new cluster: longer than a machine needs to reboot."""
 
 HEAL_AFTER_S_MAX = 30 * 86_400
 NODES_MAX = 4_096
@@ -126,7 +126,7 @@ class Topology:
     """One epoch of the topology. `nodes` are in ascending order of their ids.
 
     `moving` has the groups whose replicas may not be on their targets yet, with the nodes that may still hold them.
-    `access` has the users of the cluster and their rights.
+    `access` has the users of the cluster and their permissions.
 
     Raises InvalidTopology for a number out of range, nodes that are not in order, a name that two nodes have (except
     REMOVED ones), and targets that are missing, duplicate or not among the nodes.
@@ -144,7 +144,7 @@ class Topology:
     moving: MovingGroups = ()
     access: AccessRules = NO_ACCESS_RULES
     quotas: tuple[Quota, ...] = ()
-    """In ascending order of their prefixes."""
+    """The quotas, in ascending order of their prefixes."""
     healing: HealingRules = NO_HEALING
 
     def __post_init__(self) -> None:

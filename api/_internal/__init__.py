@@ -1,1 +1,1 @@
-"""What clients, commands and nodes share. Programs must not import it: any release may change it."""
+"""Code that clients, commands and nodes share. Applications must not import it: any release may change it."""

@@ -108,7 +108,7 @@ def to_bytes(name: str, text: Text) -> bytes:
 
 
 def value_bytes(value: object, name: str = "value") -> bytes:
-    """Like `to_bytes` for the value of a record. The error for any other object says how to store it."""
+    """Converts the value of a record like `to_bytes`. The error for any other object says how to store it."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, str):
@@ -131,7 +131,7 @@ def check_seconds(name: str, value: Duration) -> float:
 
 
 def to_ttl_ms(ttl: Duration) -> int:
-    """Milliseconds, rounded up.
+    """Converts a TTL to milliseconds, rounded up.
 
     >>> to_ttl_ms(1.5), to_ttl_ms(2.007), to_ttl_ms(timedelta(microseconds=1))
     (1500, 2007, 1)
@@ -147,7 +147,7 @@ def to_ttl_ms(ttl: Duration) -> int:
 def selector(name: str, given: object, *others: object) -> Any:
     """An argument that narrows an operation, None if it was left out. `others` are its alternatives.
 
-    A None that was passed is mostly a value that is missing in the program, such as the user of a request. It must not
+    An explicit None is usually a value that the application lacks, such as the user of a request. It must not
     select the records of all users, so it is accepted only next to an alternative.
     """
     if given is None and all(each is None for each in others):
@@ -156,7 +156,7 @@ def selector(name: str, given: object, *others: object) -> Any:
 
 
 def check_updated(value: Given) -> Given:
-    """The result of the function of `update`. One that changes its argument in place must not store a null."""
+    """Checks the result of `update`'s function. A function that changes its argument in place must not store a null."""
     if value is None:
         raise TypeError("the function of update must return the new value, not None")
     return value
@@ -196,14 +196,14 @@ def check_index_name(value: str) -> str:
 
 
 def check_request_id(request_id: bytes | None) -> bytes:
-    """Returns empty bytes if no request_id was given."""
+    """Checks a request ID. Returns empty bytes if none was given."""
     if not isinstance(request_id, bytes | None):
         raise wrong_type("request_id", "bytes", request_id)
     return request_id or b""
 
 
 def check_anchor(anchor: int | None) -> int:
-    """Returns 0 if no anchor was given."""
+    """Checks an anchor. Returns 0 if none was given."""
     if anchor is None:
         return 0
     if not 0 <= check_int("anchor", anchor) <= ANCHOR_MAX:

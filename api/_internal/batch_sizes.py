@@ -18,11 +18,11 @@ RECOVERY_GROWTH = 1.1
 """Replaces GROWTH after the first failure, because the size that failed may well fail again."""
 
 QUICK_S = 1.0
-"""Raising it keeps distant nodes busier, and lets the requests of other clients wait behind more batches."""
+"""A batch is quick up to this time. Raising it keeps distant nodes busier, but delays other clients' requests."""
 
 
 class BatchSizes:
-    """The threads of one job share it. `slots` is the number of batches that may be in flight."""
+    """The batch size and concurrency that a job's threads share. `slots` is how many batches may be in flight."""
 
     def __init__(self, *, records_max: int, slots_max: int, now: Callable[[], float] = time.monotonic) -> None:
         self.slots = 1

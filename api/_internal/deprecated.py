@@ -24,7 +24,7 @@ RETIRED_CLASSES = {"RecordPage": "..client._core.model_indexes"}
 OLD_NAMES_OF_PACKAGE = {**RESULTS, **OPERATIONS, **BATCHES, "RecordPage": PAGING}
 
 NAMING_INSTRUCTIONS = {"IMPORT_FROM", "LOAD_ATTR", "LOAD_METHOD"}
-"""By these a program names an attribute. `import *`, `help` and `inspect` take every name, and are not warned."""
+"""The bytecodes that name one attribute. `import *`, `help` and `inspect` take every name, and get no warning."""
 
 
 def add_to_package(name: str) -> None:
@@ -69,7 +69,7 @@ def add_names(module: ModuleType, **names: str) -> None:
 
 
 def without_old_names(names: Iterable[str], old: Iterable[str]) -> list[str]:
-    """The result of a `__dir__`, from which prompts complete names.
+    """Removes the old names from the result of a `__dir__`, so that prompts don't complete them.
 
     A mock with a `spec` refuses whatever `dir` does not list, so it gets the old names too.
     """
@@ -83,7 +83,7 @@ def without_old_names(names: Iterable[str], old: Iterable[str]) -> list[str]:
 
 
 def add_member(kind: Any, old: str, member: object) -> None:
-    """Editors do not offer a member that is added at run time, and `dir` of an object leaves it out."""
+    """Adds a member under its old name. Editors don't offer it, and `dir` of an instance leaves it out."""
 
     def present_names(instance: Any) -> list[str]:
         return without_old_names(object.__dir__(instance), instance._old_members)  # noqa: SLF001
@@ -94,7 +94,7 @@ def add_member(kind: Any, old: str, member: object) -> None:
 
 
 def add_method(kind: type, old: str, function: Callable[..., Any], advice: str) -> None:
-    """Adds a method that warns and calls `function`. Unlike a property, a program can replace it on one object."""
+    """Adds a method that warns and calls `function`. Unlike a property, an application can replace it on one object."""
     from inspect import iscoroutinefunction
 
     def call(*arguments: Any, **keywords: Any) -> Any:
@@ -155,7 +155,7 @@ def add_keywords(kind: type, method: str, **names: str) -> None:
             rename(keywords)
         return await function(*arguments, **keywords)
 
-    # Mocks and decorators of programs ask whether a method is a coroutine function.
+    # Mocks and decorators of applications ask whether a method is a coroutine function.
     accepting = update_wrapper(call_and_await if iscoroutinefunction(function) else call, function)
     vars(accepting)["old_keywords"] = names
     setattr(kind, method, accepting)

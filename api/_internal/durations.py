@@ -12,7 +12,7 @@ NEVER = "never"
 
 
 def parse_duration(text: str) -> timedelta:
-    """A duration above 0. Raises InvalidRequest.
+    """Parses a duration above 0. Raises InvalidRequest.
 
     >>> [parse_duration(text).total_seconds() for text in ("500ms", "1.5s", "1h30m", "90d")]
     [0.5, 1.5, 5400.0, 7776000.0]

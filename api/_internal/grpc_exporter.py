@@ -1,4 +1,4 @@
-"""Takes OpenTelemetry's exporter for gRPC through forks, by the rules that host/forks.py has for clients.
+"""Makes OpenTelemetry's gRPC exporter safe across forks, by the rules that host/forks.py has for clients.
 
 The SDK starts its thread again in a child, but keeps the parent's channel, and lets a fork happen during an export.
 """
@@ -16,7 +16,7 @@ from .host.forks import ATTEMPT_PATIENCE_S, FORKS
 
 
 class ForkSafeExporter(SpanExporter):
-    """Has an exporter for each process. A fork waits for an export, and cancels a slow one, which drops its spans."""
+    """Keeps one exporter per process. A fork waits for an export, and cancels a slow one, which drops its spans."""
 
     def __init__(self) -> None:
         self._by_pid: dict[int, OTLPSpanExporter] = {}

@@ -9,7 +9,7 @@ PACKAGE = __name__.partition(".")[0]
 
 
 def warn_program(message: str) -> None:
-    """Issues a RingholdWarning for the line of the program that has called the client."""
+    """Issues a RingholdWarning for the line of the application that has called the client."""
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
         frame = frame.f_back
@@ -18,7 +18,7 @@ def warn_program(message: str) -> None:
 
 
 def warn_after_write(message: str) -> None:
-    """Only shows the warning if a filter makes it an error, which would hide the result of the write."""
+    """Warns without raising. If a filter makes warnings errors, raising would hide the result of the write."""
     try:
         warn_program(message)
     except RingholdWarning as warning:

@@ -9,7 +9,7 @@ SAMPLES_MAX = 64
 Raising it: a node that has become slow is preferred for longer."""
 
 SAMPLES_MIN = 3
-"""A node with fewer counts as unmeasured, because the first samples include opening a connection."""
+"""A node with fewer samples counts as unmeasured, because the first ones include opening a connection."""
 
 NEAR_FACTOR = 1.5
 NEAR_MARGIN_S = 0.0003
@@ -19,7 +19,7 @@ PROBE_SHARE = 0.01
 """The share of reads that go to any node, to notice one that has become faster."""
 
 NODES_MAX = 1_024
-"""With more, all are measured again. This forgets the nodes that have left."""
+"""With more nodes, all are measured again. This forgets the nodes that have left."""
 
 
 class Proximity:

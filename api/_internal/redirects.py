@@ -38,7 +38,7 @@ class Redirects:
             client._sender = client._sender.redirected(self._target)
 
     def point_at(self, target: Target | None) -> None:
-        """None returns each client to its own cluster."""
+        """Redirects all clients to the target. None returns each client to its own cluster."""
         self._target = target
         for reference in self._clients.valuerefs():
             if (client := reference()) is not None:

@@ -1,6 +1,6 @@
-"""The record that a cluster has while a restore is unfinished. See docs/internals/backup.md.
+"""The progress record that a cluster stores while a restore is unfinished. See docs/internals/backup.md.
 
-The restore continues from it, nodes report it in their health, and a backup finds it in its instant.
+The restore continues from it, nodes report it in their health, and a backup finds it in its consistent snapshot.
 """
 
 import re
@@ -43,7 +43,7 @@ class RestorePosition(msgspec.Struct, frozen=True):
     """Random bytes of the process that has saved the position."""
     at_ms: int | None = None
     point: str = ""
-    """The point that was chosen for `at_ms`. A later choice might be another one."""
+    """The restore point that was chosen for `at_ms`. A later choice might be another one."""
 
     def has_passed(self, segment: int, key: bytes) -> bool:
         return segment < self.next_segment and key <= self.last_keys.get(segment, key)
@@ -52,7 +52,7 @@ class RestorePosition(msgspec.Struct, frozen=True):
         return replace(self, new_indexes=indexes)
 
     def deleting(self) -> Self:
-        """The present records are being deleted, and a resumed restore begins with that again."""
+        """The position while the existing records are being deleted. A resumed restore begins with that again."""
         return replace(self, is_deleting=True)
 
     def after_deletion(self) -> Self:
@@ -62,14 +62,14 @@ class RestorePosition(msgspec.Struct, frozen=True):
         return replace(self, next_segment=segment + 1, last_keys={**self.last_keys, segment: b""})
 
     def passing(self, segment: int, last_key: bytes, records: int) -> Self:
-        """So many further records of a segment are written, up to `last_key`."""
+        """The position after writing this many more records of a segment, up to `last_key`."""
         return replace(self, last_keys={**self.last_keys, segment: last_key}, records=self.records + records)
 
     def finishing(self, segment: int) -> Self:
         return replace(self, last_keys={each: key for each, key in self.last_keys.items() if each != segment})
 
     def renumbering(self, records: int) -> Self:
-        """So many further records have got a new version."""
+        """The position after this many more records have got a new version."""
         return replace(self, renumbered=self.renumbered + records)
 
     def encode(self) -> bytes:
@@ -91,7 +91,7 @@ def position_key(target: bytes) -> bytes:
 
 
 def position_in(key: bytes, value: bytes) -> RestorePosition | None:
-    """None if the record is no position."""
+    """Decodes a record as a restore position. None if it is not one."""
     if not POSITION_KEY.fullmatch(key):
         return None
     try:

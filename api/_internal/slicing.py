@@ -1,4 +1,7 @@
-"""Computations that a node must be able to interrupt (P8), and that other callers run in one go."""
+"""Computations that a node must be able to interrupt (P8), and that other callers run in one go.
+
+Such a computation is a generator that yields its *work*, in parsed bytes. A *slice* is the work between two pauses.
+"""
 
 from collections.abc import Generator
 from typing import TypeAlias, TypeVar
@@ -6,16 +9,16 @@ from typing import TypeAlias, TypeVar
 Result = TypeVar("Result")
 
 Sliced: TypeAlias = Generator[int, None, Result]
-"""Yields wherever it may pause: the work since the last time, in bytes (docs/internals/network.md)."""
+"""A computation that yields its work since the last yield wherever it may pause (docs/internals/network.md)."""
 
 WORK_PER_SLICE = 32 * 1024
-"""A node pauses after so much (node/runtime/slices.py): less than half a millisecond, which a Get may have to wait.
+"""A node pauses after this work (node/runtime/slices.py): under half a millisecond, which a Get may have to wait.
 
 This is the one budget. Other modules name the prices of their items, and derive their sizes from it.
 """
 
 WORK_PER_STEP = WORK_PER_SLICE // 4
-"""A hot loop may add up so much before it yields. A node reads its clock only between two steps."""
+"""A hot loop may add up this much work before it yields. A node reads its clock only between two steps."""
 
 
 class Surcharge(int):
@@ -23,11 +26,11 @@ class Surcharge(int):
 
 
 NEEDS_PAUSE = Surcharge(2**40)
-"""Ends any slice, because the caller has something to do in the pause, such as warming keys or repairing damage."""
+"""Ends any slice, because the caller has something to do in the pause, such as prefetching keys or repairing damage."""
 
 
 class MemoryNotice(int):
-    """No work, so a caller that never pauses can ignore it."""
+    """A signal about memory. It counts as no work, so a caller that never pauses can ignore it."""
 
 
 NEEDS_MEMORY = MemoryNotice(0)

@@ -74,7 +74,7 @@ def headers_of(span: Span) -> dict[str, str]:
 
 
 def end_span(span: Span, reason: str, end_ns: int | None = None) -> None:
-    """Only the reason of an error is recorded, because its message may have a key."""
+    """Ends a span. Only the reason of an error is recorded, because its message may contain a key."""
     span.set_attribute("db.response.status_code", str(reason))
     if reason not in SUCCESSES:
         span.set_attribute("error.type", str(reason))

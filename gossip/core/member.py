@@ -34,7 +34,7 @@ MergeRank: TypeAlias = tuple[int, int, int, int]
 
 
 class MemberState(IntEnum):
-    """Within one incarnation the higher state wins. Only the member itself can override it, by a new incarnation."""
+    """A member's liveness. Within an incarnation the higher state wins. Only the member can start a new one."""
 
     ALIVE = 0
     SUSPECT = 1

@@ -1,7 +1,8 @@
 """The membership state machine: SWIM with Lifeguard's refinements. It takes events and the time, and returns effects.
 
 It does no I/O and reads no clock, so the simulator runs the same code. `agent` carries out the effects. See
-docs/internals/network.md.
+docs/internals/network.md. A *claim* is an update that only its member can confirm (claims.py). A *report* says what a
+node's disk held, and exposes a process that runs on a copy or an old state of that disk (ports.py).
 """
 
 from collections.abc import Iterable

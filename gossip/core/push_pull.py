@@ -51,7 +51,7 @@ class PushPullView:
         return digest is None or as_reported(member).rank > digest.rank
 
     def _is_older(self, digest: Digest) -> bool:
-        """True also for another process of the local node: it is a conflict, and a digest has no address to report."""
+        """Whether to ask for this member: it is newer there, or a conflicting local process whose address is needed."""
         update = self._updates.get(digest.node_id)
         return update is None or as_reported(update.member).rank < digest.rank or self._is_copy_of_local(digest)
 

@@ -35,7 +35,6 @@ class MemberTable:
         return known.member if known else None
 
     def members(self) -> Iterator[Member]:
-        """All members."""
         return (update.member for update in self._updates.values())
 
     def reachable(self) -> list[Member]:

@@ -34,7 +34,6 @@ class WireError(ValueError):
 
 
 def route_of(request: Request) -> str:
-    """The route for a request."""
     return _ROUTES[type(request)]
 
 

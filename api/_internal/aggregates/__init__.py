@@ -1,1 +1,1 @@
-"""Aggregates: what they ask for, how leaders add records up, and how their parts are merged."""
+"""Aggregates: their definition, how leaders compute partial results, and how those are merged."""

@@ -1,7 +1,7 @@
-"""Adds records up by group: the part of an aggregate that a leader computes. See docs/internals/query-execution.md.
+"""Computes a leader's partial result of an aggregate, group by group. See docs/internals/query-execution.md.
 
 Records arrive in batches, and each field is handled for a whole batch (columns.py). A group is a *slot*: a number
-under which every measure keeps its result.
+under which every measure keeps its result. A value's *text* is its JSON. Generators yield their work (slicing.py).
 """
 
 import re
@@ -39,16 +39,16 @@ Reading = TypeVar("Reading")
 
 VALUE_WORK = 1_024
 VALUE_WORK_FACTOR = 64
-"""A value that is read alone counts as this much work, and each of its bytes as so many."""
+"""The work of reading a value on its own: a fixed amount, and an amount for each of its bytes."""
 
 FRAME_BYTES = 16
 """What protobuf adds to a group or a value, with its count."""
 
 PLAIN_BYTES_MAX = 56
-"""The text of any sum of plain numbers."""
+"""The maximum size of a sum of plain numbers as JSON."""
 
 KNOWN_KEYS_BYTES_MAX = 256 * 1_024
-"""For each field of the groups, the texts that were read before. With more, all are forgotten."""
+"""The size of each `GroupField`'s cache of keys. A full cache is cleared."""
 
 _PLAIN = rb"-?[0-9]{1,18}+(?:\.[0-9]{1,24}+)?+"
 _INTEGERS = re.compile(rb"(?:-?[0-9]{1,18}+,)*+")
@@ -62,7 +62,7 @@ _NO_VALUE = frozenset((b"", b"null"))
 
 
 class Column(NamedTuple):
-    """The values that a field has in a batch, without null: their `texts`, and the place and the slot of their records.
+    """The non-null values of one field in a batch: their JSON `texts`, and the position and slot of each record.
 
     `numbers` has them all if they are plain numbers, which need no further check.
     """
@@ -82,7 +82,7 @@ class Batch:
         self.skipped: set[int] = set()
 
     def refuse(self, position: int, problem: str) -> None:
-        """Raises RECORD_NOT_AGGREGATABLE, unless the value may be skipped."""
+        """Skips a record's unusable value if that is allowed, and otherwise raises RECORD_NOT_AGGREGATABLE."""
         if self._skip_invalid:
             self.skipped.add(position)
             return
@@ -93,7 +93,7 @@ class Batch:
     def read_each(
         self, texts: Sequence[bytes], positions: Sequence[int], field: Field, read: Callable[[bytes, Field], Reading]
     ) -> Sliced[list[Reading | None]]:
-        """None for each value that was skipped."""
+        """Applies `read` to each value. The result has None for each value that was skipped."""
         readings: list[Reading | None] = []
         for text, position in zip(texts, positions, strict=True):
             try:
@@ -106,7 +106,7 @@ class Batch:
 
 
 class GroupField:
-    """Finds the text that one field gives to the key of a group. Most records repeat a value that it has seen."""
+    """Converts the values of one `group_by` field to parts of group keys. It caches them, because most repeat."""
 
     def __init__(self, field: Field) -> None:
         self.field = field
@@ -246,7 +246,7 @@ class Accumulation:
 
     @property
     def size(self) -> int:
-        """At least the bytes of `part`."""
+        """An upper bound for the size of `part`."""
         widths = [self._accumulators[each].width + FRAME_BYTES for each in self._aggregation.measures]
         return self._key_bytes + len(self._slots) * (FRAME_BYTES + sum(widths))
 
@@ -319,7 +319,7 @@ def _column_of(texts: Sequence[bytes], slots: Sequence[int], field: Field) -> Co
 
 
 def _plain_numbers(texts: Sequence[bytes], conversion: Conversion | None) -> Sequence[int | Decimal] | None:
-    """None unless all values are numbers of a usual size without an exponent. One match checks them all."""
+    """Parses all values if they are numbers of a usual size without an exponent. Otherwise returns None."""
     if conversion not in (None, Conversion.NUMBER):
         return None
     joined = b",".join(texts) + b","

@@ -41,7 +41,7 @@ _PERIOD = re.compile(rf"((?:[^:\\]|\\.)*):({'|'.join(Period)})(:.*)?", re.DOTALL
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field as an index has it. With a `period`, its conversion is that of datetimes, and it also takes dates."""
+    """A field to group by or to measure. With a `period`, it is converted as a datetime, and also takes dates."""
 
     stored: IndexField
     period: Period | None = None
@@ -85,7 +85,7 @@ class Measure:
 
 @dataclass(frozen=True, slots=True)
 class Aggregation:
-    """See aggregates.proto."""
+    """The definition of an aggregate: the fields to group by, and the measures. See aggregates.proto."""
 
     group_by: tuple[Field, ...]
     measures: tuple[Measure, ...]

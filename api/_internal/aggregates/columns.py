@@ -1,6 +1,6 @@
 """Reads the fields of an aggregate from many records at once, so that most loops run in C.
 
-A *column* has the JSON of one field for each record, and b"" where it is missing. No number passes a float.
+A *column* has the JSON of one field for each record, and b"" where it is missing. No number is rounded to a float.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -25,7 +25,7 @@ from ..slicing import Sliced
 
 CELL_WORK = 32
 RECORD_WORK = 256
-"""Work is counted in bytes that are parsed. A value of a column, and a record that is read alone, count as so many."""
+"""The work (slicing.py), in parsed bytes, of one value of a column, and of a record that is read on its own."""
 
 _MISSING = Raw(b"")
 _decode_elements = msgspec.json.Decoder(list[Raw]).decode
@@ -42,7 +42,7 @@ class Members:
 
 
 class Objects(NamedTuple):
-    """Decoded records. `problems` has the positions of those that stand as empty objects, with what is wrong."""
+    """Decoded records. `problems` has the position and the fault of each unreadable one, which counts as `{}`."""
 
     members: list[Any]
     masked: Sequence[int] = ()
@@ -50,17 +50,17 @@ class Objects(NamedTuple):
 
 
 class ColumnReader:
-    """The paths of some fields, prepared for all records."""
+    """Reads the columns of some fields. Its decoders are built once for all records."""
 
     def __init__(self, fields: Sequence[IndexField]) -> None:
         self._members = [
             Members(name for each in fields if depth < len(each.steps) for name in each.steps[depth].member_names)
             for depth in range(max(len(each.steps) for each in fields))
         ]
-        """For the objects at each depth."""
+        """The decoder for the objects at each depth."""
 
     def objects(self, values: Sequence[bytes]) -> Sliced[Objects]:
-        """Accepts what an index of the latest rules reads, such as the NaN that Python writes."""
+        """Decodes records. Like an index with the latest rules, it accepts lax JSON such as Python's NaN."""
         members = self._strict_objects(values)
         yield sum(map(len, values))
         if members is not None:
@@ -97,7 +97,7 @@ class ColumnReader:
         return texts
 
     def _follow(self, members: Sequence[Any], field: IndexField, depth: int) -> Sliced[list[bytes]]:
-        """The column of objects to which `depth` names of the path have led."""
+        """Returns the field's column, given the objects that the first `depth` names of its path lead to."""
         texts = self._member_texts(members, field, depth)
         yield CELL_WORK * len(texts)
         if depth + 1 == len(field.steps):
@@ -133,7 +133,7 @@ class ColumnReader:
         return (yield from self._follow(members, field, depth))
 
     def _within_array(self, array: bytes, field: IndexField, depth: int) -> Sliced[bytes]:
-        """The array of what its objects have, or else the element at a position. A large one stays as it is."""
+        """Follows the path into each object of an array, or to a position in it. A large array is returned as is."""
         if len(array) > PIECE_BYTES:
             return array
         elements = _decode_elements(array)
@@ -152,7 +152,7 @@ class ColumnReader:
 
 
 def _masked_object(value: bytes) -> Sliced[bytes]:
-    """Raises BrokenJson."""
+    """Rewrites a lax JSON object as strict JSON. Raises BrokenJson."""
     if not begins_like_object(value):
         raise BrokenJson("is not a JSON object")
     if is_too_deep(value):

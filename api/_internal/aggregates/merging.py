@@ -1,4 +1,4 @@
-"""Merges the parts of an aggregate exactly, in a client or for a front that answers with the whole result."""
+"""Merges the partial results (*parts*) of an aggregate exactly, in a client or in a server that returns the total."""
 
 from collections.abc import Iterable, Sequence
 from decimal import ROUND_HALF_EVEN, Context, Decimal
@@ -12,7 +12,7 @@ from .aggregations import Aggregation, Function, Measure
 from .values import EXACT, Ranked, parse_result, parse_sum, unranked
 
 GROUPS_MAX = 10_000
-"""The default for the groups of a whole result."""
+"""The default limit on the groups of a whole result."""
 
 AVERAGES = Context(prec=34, rounding=ROUND_HALF_EVEN, traps=[])
 """The precision of IEEE's decimal128, in which MongoDB divides."""
@@ -22,7 +22,7 @@ VALUE_WORK = 1_024
 HELD_GROUP_BYTES = 1_024
 HELD_VALUE_BYTES = 256
 HELD_TEXT_FACTOR = 8
-"""The memory of a group until the result is written, and what each of its values and each byte of their JSON adds."""
+"""The estimated memory of a group, of each of its values, and of each byte of their JSON."""
 
 
 class Totals:
@@ -45,7 +45,7 @@ class Totals:
                 self.values[place] = value if known is None else _combined(measure.function, known, value)
 
     def result(self, place: int) -> Any:
-        """As in MongoDB, the sum of no values is 0, and their minimum and maximum are None."""
+        """The result of the measure at `place`. As in MongoDB, no values give a sum of 0, and no minimum or maximum."""
         measure = self.measures[place]
         value = self.values[place]
         if measure.function is Function.COUNT:
@@ -56,7 +56,7 @@ class Totals:
         return Decimal(number) if measure.field.conversion is Conversion.NUMBER else number
 
     def average(self, place: int) -> Decimal | None:
-        """For the place of a sum."""
+        """The average of the values in the sum at `place`. None if there were none."""
         return AVERAGES.divide(self.result(place), self.counts[place]) if self.counts[place] else None
 
 
@@ -69,7 +69,7 @@ def _combined(function: Function, known: Any, value: Any) -> Any:
 
 
 class Merged:
-    """The parts that have arrived so far. `size` is the JSON of their groups, with `frame_bytes` for each."""
+    """The merged partial results so far. `size` is the JSON size of their groups, plus `frame_bytes` for each."""
 
     def __init__(self, *, aggregation: Aggregation, groups_max: int, frame_bytes: int) -> None:
         self.aggregation = aggregation
@@ -81,7 +81,7 @@ class Merged:
         self._groups: dict[tuple[str, ...], tuple[tuple[Ranked, ...], Totals]] = {}
 
     def held_bytes(self, parts: Sequence[AggregatePart] = ()) -> int:
-        """An estimate of its memory once it has added these parts, if all of their groups are new."""
+        """Estimates the memory in use after adding these parts, assuming that all their groups are new."""
         groups = min(len(self._groups) + sum(len(part.groups) for part in parts), self._groups_max)
         text_bytes = self.size - len(self._groups) * self._frame_bytes + sum(part.ByteSize() for part in parts)
         values = len(self.aggregation.group_by) + len(self.aggregation.measures)
@@ -90,7 +90,7 @@ class Merged:
         )
 
     def add(self, parts: Iterable[AggregatePart]) -> Sliced[None]:
-        """Raises InvalidRequest (TOO_MANY_GROUPS), and Incomplete for a part that no node would send."""
+        """Merges more parts. Raises InvalidRequest (TOO_MANY_GROUPS), and Incomplete for a malformed part."""
         for part in parts:
             self.skipped += part.skipped
             for group in part.groups:
@@ -120,7 +120,7 @@ class Merged:
         self._groups[texts][1].add(group.count, group.counts, values)
 
     def grouped(self, places: Sequence[int]) -> Sliced[list[tuple[tuple[Ranked, ...], Totals]]]:
-        """The groups by the fields of `group_by` at these places, in their order. Without any, the whole is one."""
+        """Regroups by the `group_by` fields at these positions, sorted by key. Without fields there is one group."""
         measures = self.aggregation.measures
         groups: dict[tuple[Ranked, ...], Totals] = {} if places else {(): Totals(measures)}
         for whole_key, totals in self._groups.values():

@@ -1,4 +1,4 @@
-"""Reads the measures and the groups of an aggregate as programs and REST write them: as in MongoDB's `$group`.
+"""Parses the measures and groups of an aggregate, which applications and REST write as in MongoDB's `$group`.
 
 Functions raise InvalidRequest and TypeError.
 """
@@ -14,10 +14,10 @@ Measures: TypeAlias = Mapping[str, Mapping[str, Any]]
 """A name for each result, and how it is computed, such as `{"revenue": {"$sum": "total:number"}}`."""
 
 Load: TypeAlias = Callable[[Any], Any]
-"""Converts a value that is not None for a program."""
+"""Converts a result that is not None to the application's type."""
 
 Resolve: TypeAlias = Callable[[str, str], tuple[Field, Load]]
-"""Gets an operator, or GROUP_BY, and the field as it was written."""
+"""Maps an operator (or GROUP_BY) and a field as it was written to the stored field and its `Load`."""
 
 GROUP_BY = "group_by"
 AVERAGE = "$avg"
@@ -33,7 +33,7 @@ NAME_CHARACTERS_MAX = 2_000
 
 
 class Output(NamedTuple):
-    """A result by its name. `place` is that of its measure in the aggregation, or None for the number of records."""
+    """A named result. `place` is the position of its measure in the aggregation, or None for the record count."""
 
     name: str
     operator: str
@@ -66,7 +66,7 @@ class NamedAggregation:
     def parse(
         cls, measures: Measures, group_by: str | Sequence[str], *, skip_invalid: bool, resolve: Resolve = as_stored
     ) -> Self:
-        """A sum and an average of one field share a measure.
+        """Parses the arguments of an aggregate. A sum and an average of one field share a measure.
 
         >>> named = NamedAggregation.parse({"a": {"$sum": "$n"}, "b": {"$avg": "n"}}, "city", skip_invalid=False)
         >>> [each.place for each in named.outputs]
@@ -97,7 +97,7 @@ class NamedAggregation:
 
 
 def without_dollar(field: str) -> str:
-    """MongoDB marks a field with it. Taken for a part of the name, it would give a sum of 0 without an error."""
+    """Strips MongoDB's `$` from a field. As part of the name, it would give a sum of 0 without an error."""
     return field.removeprefix("$")
 
 

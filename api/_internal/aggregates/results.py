@@ -1,4 +1,4 @@
-"""The result of an aggregate, as programs get it, and as the JSON of REST and the command line."""
+"""The result of an aggregate, as applications get it, and as the JSON of REST and the command line."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -74,13 +74,13 @@ class Report:
         return Aggregate(total, groups, self.merged.skipped, self.examined, self)
 
     def groups(self, *fields: str) -> Sliced[list[AggregateGroup]]:
-        """Raises InvalidRequest for a field that is not in `group_by`."""
+        """Returns the groups by these fields. Raises InvalidRequest for a field that is not in `group_by`."""
         return self.converted_groups(fields, lambda group: group)
 
     def converted_groups(
         self, fields: tuple[str, ...], convert: Callable[[AggregateGroup], Result]
     ) -> Sliced[list[Result]]:
-        """As `groups`, but only one at a time is decoded."""
+        """Returns `convert` of each of the `groups`, which are decoded one at a time."""
         places = list(map(self._place_of, fields))
         loads = [self.named.group_by[place].load for place in places]
         outputs = self.named.outputs
@@ -103,7 +103,7 @@ class Report:
         return self.group_by.index(name)
 
     def group_json(self, group: AggregateGroup, *fields: str) -> dict[str, Any]:
-        """For a group by these fields. Only msgspec can encode it."""
+        """The JSON form of a group by these fields. Only msgspec can encode it."""
         aggregation = self.named.aggregation
         key_fields = [aggregation.group_by[self._place_of(each)] for each in fields]
         key = list(map(_json_of, [group.key] if len(fields) == 1 else group.key, key_fields))
@@ -126,7 +126,7 @@ def _value_of(output: Output, totals: Totals) -> Any:
 
 
 def _json_of(value: Any, source: Field | None) -> Raw:
-    """A number has all its digits. That of a field with `:number` is a text, so that no JSON library rounds money."""
+    """Encodes a result with all its digits. A `:number` field gives a string, so that no JSON library rounds money."""
     if not isinstance(value, int | Decimal) or isinstance(value, bool):
         return Raw(value_text(ranked(value)).encode())
     text = value_text((NUMBER, value))

@@ -15,19 +15,19 @@ from ..values.comparisons import day_in
 from .aggregations import Field, Period
 
 VALUE_BYTES_MAX = 1_024
-"""The JSON of one field of a group's key, of a minimum, and of a maximum."""
+"""The maximum JSON size of one field of a group's key, of a minimum, and of a maximum."""
 
 STORED_BYTES_MAX = 8 * VALUE_BYTES_MAX
-"""The same as a record has it, with spaces and escapes. It is read without a pause, so more is not tried (P8)."""
+"""The limit for the same value as stored, with spaces and escapes. Reading it can't pause (P8)."""
 
 DIGITS_MAX = 400
-"""On each side of the point. That includes all floats, and keeps every sum within VALUE_BYTES_MAX."""
+"""The digits on each side of the decimal point. This covers all floats, and keeps sums within VALUE_BYTES_MAX."""
 
 EXACT = Context(prec=1_000, traps=[Inexact, InvalidOperation])
-"""Has room for any sum of such numbers."""
+"""A decimal context in which any sum of such numbers is exact."""
 
 Ranked: TypeAlias = tuple[int, Any]
-"""A value behind the rank of its type, so that all values can be compared and hashed. The order is that of MongoDB."""
+"""The rank of a value's type in MongoDB's order, and the value. All such pairs can be compared and hashed."""
 
 NULL, NUMBER, TEXT, OBJECT, ARRAY, BOOL, CONVERTED = range(7)
 
@@ -40,14 +40,14 @@ _INVERTED = bytes(reversed(range(256)))
 
 
 class Packed(NamedTuple):
-    """An array or an object that is kept for long. Taken apart, a list of fractions has 40 times its size (P12)."""
+    """An array or object as its sort key and JSON. Decoded, a list of fractions has 40 times its size (P12)."""
 
     order: bytes
     text: str
 
 
 class Unusable(Exception):
-    """The message continues "the field ...". It contains nothing of the value."""
+    """A value can't be aggregated. The message continues "the field ...", and contains nothing of the value."""
 
 
 def read_value(text: bytes, field: Field) -> Ranked:
@@ -98,7 +98,7 @@ def first_day(day: date, period: Period) -> date:
 
 
 def ranked(value: Any) -> Ranked:
-    """Raises Unusable for a number that can't be added exactly. The order of an object's members has no meaning."""
+    """Ranks a decoded value, ignoring member order. Raises Unusable for a number that can't be added exactly."""
     match value:
         case None:
             return NULL, None
@@ -132,7 +132,7 @@ def packed(value: Ranked) -> Ranked:
 
 
 def _order_of(value: Ranked) -> bytes:
-    """Bytes in the order of JSON values. None begins with another, or with the zero that ends an array or an object."""
+    """The sort key of a value. No key begins with another, or with the zero that ends an array or an object."""
     rank, content = value
     if rank == NUMBER:
         body = _number_order(Decimal(content))
@@ -156,7 +156,7 @@ def _number_order(number: Decimal) -> bytes:
 
 
 def unranked(value: Ranked) -> Any:
-    """For a packed value."""
+    """Converts a packed value back to a plain Python value."""
     rank, content = value
     return json.loads(content.text, parse_float=Decimal) if rank in (ARRAY, OBJECT) else content
 
@@ -192,12 +192,12 @@ def key_text(value: Ranked) -> str:
 
 
 def _quoted(text: str) -> str:
-    """A lone surrogate has no UTF-8, so it stays an escape."""
+    """Encodes a string as JSON. A lone surrogate has no UTF-8, so it stays an escape."""
     return json.dumps(text, ensure_ascii=False).encode(errors="backslashreplace").decode()
 
 
 def limited(text: str) -> str:
-    """Raises Unusable."""
+    """Returns the JSON of a value unchanged, or raises Unusable if it is too large."""
     if len(text.encode()) > VALUE_BYTES_MAX:
         raise Unusable(TOO_LARGE)
     return text
@@ -219,7 +219,7 @@ def parse_result(text: str, field: Field) -> Ranked:
 
 
 def parse_sum(text: str) -> int | Decimal:
-    """A sum may have a few more digits than any of its numbers. Raises ValueError."""
+    """Parses a sum, which may have a few more digits than any of its numbers. Raises ValueError."""
     whole, point, fraction = text.removeprefix("-").partition(".")
     if not (whole + fraction).isdecimal() or len(whole) > DIGITS_MAX + 20 or len(fraction) > DIGITS_MAX:
         raise ValueError("a sum is not a number")

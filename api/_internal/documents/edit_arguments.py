@@ -32,7 +32,7 @@ OPERAND_NAMES: Mapping[type, str] = {Decimal: "$numberDecimal", date: "$date", U
 
 @dataclass(frozen=True, slots=True)
 class JsonText:
-    """An operand, or a value in its list, as the command line has got it: no number passes a float."""
+    """An operand, or a value in its list, as JSON from the command line, so that no number is rounded to a float."""
 
     text: bytes
 
@@ -49,7 +49,7 @@ def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, A
             raise wrong_type(name, f"a mapping like {EXAMPLES[kind]}", operands)
         for path in sorted(check_str(f"a path in {name}", each) for each in operands or ()):
             assert operands is not None
-            # A text is iterable, and a list may be meant as one element, so nothing is guessed.
+            # A string is iterable, and a list may be meant as one element, so nothing is guessed.
             if kind in LIST_KINDS and not isinstance(operands[path], list | tuple | AbstractSet):
                 raise wrong_type(f"{name}[{path!r}]", "a list of values, also for one value", operands[path])
             yield kind, path, python_scalars(operands[path])
@@ -68,7 +68,7 @@ def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
 def add_edit(
     edits: kv_pb2.Edits, kind: EditKind, path: str, operand: bytes, *, compared: bytes = b"", is_strict: bool = False
 ) -> None:
-    """`compared` is the operand in the notation of filters."""
+    """Appends one edit to the message. `compared` is its operand in the notation of filters."""
     edit = edits.fields.add(kind=f"EDIT_KIND_{kind.name}", path=path, operand=operand, strict=is_strict)
     if kind in CONVERTING_KINDS and has_converting(compared):
         edit.converting_operand = compared
@@ -104,7 +104,7 @@ def _list_text(values: Iterable[Any], form: Callable[[object], Any]) -> bytes:
 
 
 def _compared_form(value: object) -> Any:
-    """The operand of a filter, with the text that `set` stores. What no filter can compare stays that text."""
+    """Writes a value as a filter's operand, such as {"$date": ...}. If filters can't compare it, it stays as stored."""
     stored = to_json_types(value)
     written = {name: stored for kind, name in OPERAND_NAMES.items() if isinstance(value, kind)}
     if not written:

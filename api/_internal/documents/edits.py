@@ -1,6 +1,7 @@
-"""The edits of a patch: what it does to lists, sums, minimums and maximums at dotted paths. See docs/guide/patches.md.
+"""The *edits* of a patch: list operations, sums, minimums and maximums at dotted paths. See docs/guide/patches.md.
 
 They mean what MongoDB's operators do, but a field of another type is an error. Untouched elements keep their bytes.
+A *strict* edit also refuses a missing field. *Masked* JSON is lax JSON that json_texts.py has made strict.
 """
 
 import json
@@ -39,10 +40,10 @@ from .merge_patch import (
 
 EDITS_MAX = 64
 FILTERS_BYTES_MAX = 4 * KIB
-"""Of all filters of a patch together. Nodes parse them without a pause."""
+"""The size of all filters of a patch together. Nodes parse them without a pause."""
 
 ZONE_USES_MAX = 200
-"""So a gateway adds about 500 KB of transitions to a request at most, after its size has been checked."""
+"""Limits the zone transitions that a gateway adds to a request, after checking its size, to about 500 KB."""
 
 EDIT_WORK_BYTES = 2 * KIB
 PARSED_FILTER_WORK_FACTOR = 256
@@ -53,12 +54,12 @@ LOGICAL_OPERATORS = ("$and", "$or", "$nor")
 _HEXADECIMAL_NUMBER = re.compile(rb'"[0-9]+[eE][0-9]+"')
 _ZONE_KEY = b"".join(rb"(?:[%c]|\\u00(?i:%x))" % (each, each) for each in b"$zone")
 _ZONE_NAME = re.compile(rb'"%b"\s*+:\s*+("(?!UTC")(?:[A-Z<]|\\u00[45])[^",~]{0,400}+(?:~[^",]{8})?")' % _ZONE_KEY)
-"""Also with the escapes of JSON, but not with its transitions."""
+"""Matches a `$zone` that has a name but no transitions yet, even if it is written with JSON escapes."""
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
 class EditKind(IntEnum):
-    """The numbers stand in the log. Those of NAMED_KINDS are also those of kv.proto."""
+    """The kinds of edits. Their numbers are stored in the log, and for NAMED_KINDS match kv.proto."""
 
     ADD = 1
     REMOVE = 2
@@ -75,18 +76,18 @@ class EditKind(IntEnum):
 
 
 CONVERTING_KINDS = {EditKind.REMOVE: EditKind.REMOVE_CONVERTED, EditKind.ADD_MISSING: EditKind.ADD_MISSING_CONVERTED}
-"""What the log has for an edit with a `converting_operand`. Its operand is a list of both operands."""
+"""The kind that is logged for an edit with a `converting_operand`. Its operand is a list of both operands."""
 PLAIN_KINDS = {converting: plain for plain, converting in CONVERTING_KINDS.items()}
 FORM_KINDS = (EditKind.STORE_NULL, EditKind.ROUND_TO_DOUBLE, EditKind.OMIT_DEFAULT)
-"""What it has for a `FieldForm`."""
+"""The kinds that are logged for a `FieldForm`."""
 ZONED_KINDS = (EditKind.MINIMUM, EditKind.MAXIMUM, EditKind.REMOVE_WHERE)
-"""Those whose operand is in the notation of filters."""
+"""The kinds whose operand is in the notation of filters, and so may name a time zone."""
 NAMED_KINDS = tuple(kind for kind in EditKind if kind not in (*PLAIN_KINDS, *FORM_KINDS))
-"""Those that are arguments of a patch."""
+"""The kinds that are arguments of a patch."""
 
 
 class Edit(msgspec.Struct, frozen=True, array_like=True):
-    """See `Edit` in kv.proto. `operand` is JSON text."""
+    """One change of the field at `path`, as in `Edit` of kv.proto. `operand` is JSON."""
 
     kind: EditKind
     path: str
@@ -112,7 +113,7 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
         return self.named_kind in (EditKind.REMOVE, EditKind.REMOVE_WHERE) and not self.is_strict
 
     def edited(self, stored: bytes | None, patcher: Patcher, *, is_masked: bool) -> Sliced[bytes]:
-        """See `FieldEdit`. The edit must have passed `check_edits`."""
+        """Returns the field's new JSON, as `FieldEdit` describes. The edit must have passed `check_edits`."""
         if stored is None and self.is_strict:
             raise NotPatchable("the field is missing")
         operand = self.operand.strip()
@@ -174,7 +175,7 @@ def work_to_check(edits: Sequence[Edit] | Sequence[kv_pb2.Edit], forms: int = 0)
 
 
 def edits_in(sent: kv_pb2.Edits) -> list[Edit]:
-    """Raises InvalidRequest for too many, and for an unknown kind."""
+    """Converts the edits of a request. Raises InvalidRequest for too many, and for an unknown kind."""
     if (count := len(sent.fields) + len(sent.forms)) > EDITS_MAX:
         raise _invalid(f"a patch has at most {EDITS_MAX} edits and sums, this one has {count}")
     ZoneBudget().spend(zoned_operands(sent))
@@ -233,7 +234,7 @@ class ZoneBudget:
         self._uses = 0
 
     def spend(self, operands: Iterable[bytes]) -> None:
-        """Raises InvalidRequest."""
+        """Counts the named zones in these operands. Raises InvalidRequest beyond the limits."""
         for operand in filter(_may_name_zone, operands):
             for found in _ZONE_NAME.finditer(operand):
                 self._names.add(found[1])
@@ -244,7 +245,7 @@ class ZoneBudget:
 
 
 def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:
-    """Below VALUES_LEVEL, leaves what a gateway of version 0.3.0 sees, so that both log the same bytes (P3)."""
+    """Below VALUES_LEVEL, clears the fields that a gateway of 0.3.0 ignores, so that both log the same bytes (P3)."""
     if feature_level < VALUES_LEVEL:
         if sent.forms:  # clearing a field would make an absent message present
             sent.ClearField("forms")
@@ -270,7 +271,7 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
 
 
 def _in_form(kind: EditKind, stored: bytes, default: bytes) -> bytes:
-    """A missing field is empty, also in the result."""
+    """Applies one of the FORM_KINDS to a field. Empty bytes stand for a missing field, also in the result."""
     if kind is EditKind.STORE_NULL:
         return stored or b"null"
     if kind is EditKind.OMIT_DEFAULT:
@@ -303,7 +304,7 @@ class Bound(msgspec.Struct, frozen=True):
 
 
 def bound_of(edit: Edit) -> Bound:
-    """Raises InvalidRequest. The operand must be valid JSON."""
+    """Parses the operand of a minimum or maximum, which must be valid JSON. Raises InvalidRequest."""
     operand = edit.operand.strip()
     if len(operand) > OPERAND_BYTES_MAX:
         raise _invalid(f"the operand of {edit.label} has at most {OPERAND_BYTES_MAX} bytes")
@@ -337,11 +338,11 @@ def _bound_in_time(moment: str, zone: TimeZone | None) -> Bound:
 
 
 def _extreme(edit: Edit, stored: bytes | None) -> bytes:
-    """A number stays a number, and the text of one a text."""
+    """Applies a minimum or maximum. A stored number stays a number, and a numeric string stays a string."""
     bound = bound_of(edit)
     if stored is None:
         return bound.text
-    # A strict text is for a model's `str`.
+    # A strict edit with a string is for a model's `str`.
     if isinstance(bound.value, str) and not edit.is_strict and _are_amounts(bound.text, stored):
         bound = Bound(number_in(bound.text), bound.text, number_in, "a number")
     present = bound.read(stored)
@@ -358,7 +359,7 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
 
 
 def _are_amounts(text: bytes, stored: bytes) -> bool:
-    """Two hexadecimal texts keep the order of their letters, although "1e02" also spells a number."""
+    """Whether both are compared as numbers. Two hexadecimal strings are not, although "1e02" spells a number."""
     if number_in(text) is None or number_in(stored) is None:
         return False
     return type_of(stored) == "number" or not any(map(_HEXADECIMAL_NUMBER.fullmatch, (text, stored)))

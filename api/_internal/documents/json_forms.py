@@ -1,6 +1,6 @@
 """The one JSON form of records, bytes and index values, which the command line, exports and the REST API share.
 
-It also has the text of typed index values and of tokens. See docs/reference/cli.md.
+It also converts typed index values and tokens to and from strings. See docs/reference/cli.md.
 """
 
 import base64
@@ -26,7 +26,7 @@ from ..indexes.index_values import (
 )
 
 WrittenBytes: TypeAlias = str | dict[str, str]
-"""Bytes or an index value in JSON: a text, or an object with one field, whose name is a type or `base64`."""
+"""Bytes or an index value in JSON: a string, or an object with one field, whose name is a type or `base64`."""
 
 JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
 BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
@@ -36,7 +36,7 @@ SHOWN_MAX = 100
 
 
 class TypeName(StrEnum):
-    """The types that a text can name. They are those of `IndexValueType`."""
+    """The names of the types of `IndexValueType`, as users write them."""
 
     BOOL = "bool"
     NUMBER = "number"
@@ -61,7 +61,7 @@ def record_json(
     ttl_s: float | None,
     versions: tuple[int, int] | None,
 ) -> dict[str, Any]:
-    r"""A record. `versions` are its version and that of its creation.
+    r"""The JSON form of a record. `versions` are its current version and that of its creation.
 
     An export passes None, because an import can't restore versions. It also leaves out `indexes` if there are none.
 
@@ -145,14 +145,14 @@ def parse_token(text: str, reason: str) -> bytes:
 
 
 def resumed_token(text: str) -> bytes:
-    """`parse_token` for a change that must not begin again by mistake. Raises InvalidRequest if the token is empty."""
+    """Parses the token that resumes a change. An empty one raises InvalidRequest, or the change would restart."""
     if not (token := parse_token(text, Reason.BAD_PAGE_TOKEN)):
         raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the token is empty: leave it out to start again")
     return token
 
 
 def parse_index_value(kind: TypeName, text: str) -> IndexValue:
-    """The value that a text stands for. Raises InvalidRequest.
+    """Parses a string as an index value of this type. Raises InvalidRequest.
 
     >>> parse_index_value(TypeName.NUMBER, "19.99"), parse_index_value(TypeName.BOOL, "true")
     (Decimal('19.99'), True)
@@ -187,7 +187,7 @@ def inferred_value(text: bytes) -> bytes:
 
 
 def index_value_json(value: bytes) -> WrittenBytes:
-    """An index value for JSON. One that has a type is an object with this type.
+    """The JSON form of an index value. A typed value becomes an object that names its type.
 
     >>> index_value_json(bytes.fromhex("f9 c0 02 19 99")), index_value_json(b"Paris")
     ({'number': '19.99'}, 'Paris')
@@ -224,7 +224,7 @@ def index_bytes(content: object, index: str) -> bytes:
 
 
 def typed_text(value: bytes) -> tuple[str, str] | None:
-    """The type and the text of an index value, as `parse_index_value` takes them. None for texts and binary data."""
+    """The type and the text of an index value, as `parse_index_value` takes them. None for strings and binary data."""
     if value < TYPED_START:
         return None
     decoded = decode_field(value)

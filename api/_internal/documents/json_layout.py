@@ -16,7 +16,7 @@ _CONTAINER_START = re.compile(rb"(?:\xef\xbb\xbf)?[ \t\r\n]*+[\[{]")
 
 
 def readable_json(value: bytes) -> Sliced[bytes | None]:
-    """The masked text (json_texts.py) of an object or an array that nodes can read. None for any other value."""
+    """Returns an object or array that nodes can read as strict JSON (masked, see json_texts.py). Otherwise None."""
     if not _CONTAINER_START.match(value) or is_too_deep(value):
         return None
     yield len(value)

@@ -1,8 +1,8 @@
-"""Prepares the text of a record for the parser of nodes, which is fast because it is strict.
+"""Checks, splits and rewrites the raw JSON of records for the nodes' parser, which is fast because it is strict.
 
 Python's `json.dumps` also writes NaN, Infinity and lone surrogates, and Windows adds a byte order mark. Such a text is
 *masked*: rewritten as strict JSON, in a way that can be undone. The mark is the character U+0000, because JSON has only
-one spelling for it, and no path of an index contains it.
+one spelling for it, and no path of an index contains it. Large JSON is cut into *pieces*, so that a node can pause.
 """
 
 import re
@@ -18,14 +18,14 @@ from ..slicing import NEEDS_MEMORY, Sliced
 DEPTH_MAX = 64
 PIECE_BYTES = 32_768
 MASKING_WORK_FACTOR = 16
-"""Masking can pause after each piece, and counts as parsing it so many times."""
+"""Masking a piece costs this many times the work of parsing it."""
 
 MEMBERS_AT_ONCE_MAX = 16_384
 DECODED_MEMBER_WORK = 64
-"""An object that may have more members is decoded in pieces. Each member then counts as so many bytes of work."""
+"""An object that may have more members is decoded in pieces. The second number is the work of each member."""
 
 FEW_VALUES_MAX = 8_192
-"""Decoded, so many values take at most about 2 MiB."""
+"""This many values take at most about 2 MiB when decoded."""
 
 _BITS = bytes.maketrans(b"[{]}", b"1100")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
@@ -56,16 +56,16 @@ _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class BrokenJson(Exception):
-    """The message continues "the value ...". It says where the text is broken, and contains nothing of it."""
+    """A value is not valid JSON. The message continues "the value ...", says where, and contains nothing of it."""
 
 
 def begins_like_object(value: bytes) -> bool:
-    """Also in UTF-16, which nodes do not read, but which its writer means as JSON."""
+    """Whether a value starts like a JSON object, even in UTF-16, which nodes don't read but is meant as JSON."""
     return _OBJECT_START.match(value) is not None
 
 
 def is_too_deep(value: bytes) -> bool:
-    """Counts brackets outside of strings. The parser's own limit depends on the depth of the caller's stack."""
+    """Whether JSON is nested beyond DEPTH_MAX. The parser's own limit depends on the depth of the caller's stack."""
     is_flat = value.find(b"[") < 0 and value.find(b"{", 1) < 0  # searching is several times faster than counting
     if is_flat or value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
         return False
@@ -143,7 +143,7 @@ def array_cuts(text: bytes | msgspec.Raw) -> Sliced[list[int]]:
 
 
 def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
-    """The whole object is valid if each of its pieces is, and has a member."""
+    """Decodes one piece of an object. The object is valid if every piece is valid and has a member."""
     members = _decode_members(text)
     if not members:
         raise msgspec.DecodeError("a comma stands beside no member")
@@ -151,7 +151,7 @@ def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
 
 
 def _outer_commas(text: bytes) -> Iterator[int | None]:
-    """For each piece of an object or array, the position of its first comma between two members; None without one."""
+    """Yields for each piece of an object or array the position of its first top-level comma, or None."""
     depth = start = 0
     for piece in _pieces(text.replace(b"\\\\", b"__").replace(b'\\"', b"__")):
         unmatched = _brackets(piece)
@@ -176,7 +176,7 @@ def _first_outer_comma(piece: bytes, depth: int) -> int | None:
 
 
 def _brackets(text: bytes) -> bytes:
-    """Those outside of the strings of a text without escaped quotes: 1 for each that opens, 0 for each that closes."""
+    """The brackets outside strings, as 1 (opening) or 0 (closing). The text must have no escaped quotes."""
     marks = text.translate(None, _NO_STRUCTURE)
     return b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
 

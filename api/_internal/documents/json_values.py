@@ -1,4 +1,4 @@
-"""Writes the objects of a program as JSON, for the codec "json" and for patches."""
+"""Encodes an application's objects as JSON, for the codec "json" and for patches."""
 
 import json
 from collections.abc import Callable
@@ -19,7 +19,7 @@ def to_json_types(value: object) -> Any:
 
 
 def encode_json(value: object, form: Callable[[object], Any] = to_json_types) -> bytes:
-    """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
+    """Encodes compact JSON. Raises TypeError for an object without a JSON form, and ValueError for such a float."""
     encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
     try:
         text = encoder.encode(value)
@@ -38,7 +38,7 @@ def dumped_model(value: Any) -> Any:
 
 
 def digits_of(name: str, number: object) -> str:
-    """A float stands for its shortest digits, as in JSON."""
+    """Formats a number exactly. A float stands for its shortest digits, as in JSON."""
     number = python_scalar(number)
     if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
         raise wrong_type(name, "an int, a float or a Decimal", number)

@@ -1,6 +1,7 @@
-"""Searches the lists of a patch by the equality of filters, without testing each element against each value.
+"""Removes and adds list elements for a patch. Values are equal as in filters, but are not compared pair by pair.
 
-Equal values get the same *identity*, which a set can find. Elements keep their bytes.
+Instead, equal values get the same hashable *identity*. A value's *shape* says which of its parts are converted first,
+as for {"$date": ...}. Elements are raw JSON, and keep their bytes. Generators yield their work (slicing.py).
 """
 
 import json
@@ -24,21 +25,21 @@ from .json_texts import unmasked
 from .merge_patch import ELEMENT_WORK_BYTES, NotPatchable, Patcher
 
 OPERAND_BYTES_MAX = 4 * KIB
-"""Of a minimum, a maximum, and one operand such as {"$date": …} in a list. Nodes parse them without a pause."""
+"""The size of a minimum, a maximum, or one operand such as {"$date": ...} in a list. Parsing them can't pause."""
 FILTER_WORK_BYTES = 128
 """The least work of testing an element by a filter."""
 OPERAND_WORK_FACTOR = 64
 ELEMENTS_PER_PAUSE = 2 * WORK_PER_STEP // ELEMENT_WORK_BYTES
 
 Shape: TypeAlias = "Operand | frozenset[tuple[str | int, Shape]] | None"
-"""How an element is read to be compared with a value: as for an operand, by the shapes of some members, or as it is."""
+"""How an element is read for a comparison: converted like an operand, member by member, or as it is (None)."""
 
 _CONVERTING = re.compile(rf'"(?:{"|".join(map(re.escape, CONVERSIONS))})"\s*:\s*"'.encode())
 _TYPES = {b'"': "text", b"[": "list", b"{": "object", b"t": "bool", b"f": "bool", b"n": "null"}
 
 
 class Value(NamedTuple):
-    """What an edit looks for. `text` is the JSON that the `shape` reads, and `written` what a list gets for it."""
+    """A value that an edit looks for. `text` is the JSON that `shape` reads, and `written` is added to the list."""
 
     text: bytes
     shape: Shape
@@ -51,14 +52,14 @@ def has_converting(text: bytes) -> bool:
 
 
 def as_meant_for(stored: bytes, values: list[Value]) -> list[Value]:
-    """In a list that holds objects such as {"$date": …}, a value that is written so means only such an object."""
+    """Takes operands such as {"$date": ...} literally if the stored list itself holds such objects."""
     if not (held := [name for each in CONVERSIONS if (name := b'"%b"' % each.encode()) in stored]):
         return values
     return [Value(it.written, None, it.written) if any(each in it.written for each in held) else it for it in values]
 
 
 class Lists:
-    """Searches lists in strict JSON, at the expense of a `Patcher`. Its methods raise TooMuchWork."""
+    """Searches lists in strict JSON, and charges the work to a `Patcher`. Its methods raise TooMuchWork."""
 
     def __init__(self, patcher: Patcher, *, is_masked: bool) -> None:
         self._patcher = patcher
@@ -110,7 +111,7 @@ class Lists:
         return joined(texts)
 
     def values(self, operand: bytes, *, converts: bool) -> Sliced[list[Value]]:
-        """If it `converts`, the operand is two lists: the values as stored, and as compared. Raises NotPatchable."""
+        """Parses an operand: one list, or with `converts` two (as stored, and as compared). Raises NotPatchable."""
         stored = compared = yield from self._patcher.elements(operand)
         if converts:
             if list(map(type_of, stored)) != ["list", "list"]:
@@ -149,14 +150,14 @@ class Lists:
         return Value(text, frozenset(shapes), written)
 
     def _identities(self, value: Value) -> Sliced[dict[Shape, Hashable]]:
-        """An operand also equals its own JSON, which a record from an export of MongoDB may have."""
+        """A value's identities by shape. An operand also equals its own JSON, which an export of MongoDB may have."""
         identities = {value.shape: (yield from self._identity(value.text, value.shape))}
         if value.shape is not None:
             identities[None] = yield from self._identity(value.written, None)
         return identities
 
     def _identity(self, text: bytes, shape: Shape) -> Sliced[Hashable]:
-        """Numbers count by their value, and objects whatever the order of their members."""
+        """The identity of some JSON. Numbers count by their value, and objects whatever the order of their members."""
         self._visited += 1
         if self._visited % ELEMENTS_PER_PAUSE == 0:
             yield ELEMENTS_PER_PAUSE * ELEMENT_WORK_BYTES * 4  # it takes longer than the limit charges
@@ -189,7 +190,7 @@ class Lists:
         return identity_for(operand, (yield from decoded(text, is_masked=self._is_masked)))
 
     def _parts(self, text: bytes) -> Sliced[dict[str | int, bytes]]:
-        """Of a list by their positions, or of an object by their names."""
+        """The elements of a list by position, or the members of an object by name."""
         if type_of(text) == "list":
             return dict(enumerate((yield from self._patcher.elements(text))))
         members = yield from self._patcher.members(text)
@@ -207,7 +208,7 @@ class Lists:
 
 
 def _parse_operand(text: bytes) -> Operand | None:
-    """None for what a filter would refuse: a list can hold any object."""
+    """Parses a filter's operand. None if a filter would refuse it, because a list can hold any object."""
     try:
         return ConditionParser().operand(parse_json(text.decode())) if len(text) <= OPERAND_BYTES_MAX else None
     except InvalidRequest:
@@ -223,7 +224,7 @@ def type_of(text: bytes) -> str:
 
 
 def text_in(field: bytes) -> str | None:
-    """`json` also reads a lone surrogate."""
+    """Decodes a JSON string, even with a lone surrogate. None for any other type."""
     if not field.startswith(b'"'):
         return None
     return str(json.loads(field)) if b"\\" in field else field[1:-1].decode()

@@ -1,6 +1,7 @@
 """Changes some fields of a JSON object: JSON Merge Patch (RFC 7396), then sums and edits. See docs/guide/patches.md.
 
 Only the objects on the way to a changed field are taken apart. All other values keep their bytes.
+*Lax* JSON, such as Python's NaN, is *masked* first (json_texts.py). Generators yield their work (slicing.py).
 """
 
 import decimal
@@ -38,7 +39,7 @@ PATH_LIMITS = f"at most {DEPTH_MAX} names and {PATH_BYTES_MAX} bytes"
 WORK_BYTES_MAX = 8 * MIB
 MEMBER_WORK_BYTES = 16
 CHANGE_WORK_BYTES = 256
-"""Work is counted in bytes that are parsed. Each member of an object and each changed field count as so many more."""
+"""Work is counted in parsed bytes. These are the extra work of each object member, and of each changed field."""
 ELEMENT_WORK_BYTES = 64
 """The work of each element of a list that is searched."""
 
@@ -100,7 +101,7 @@ def check_patch(merge: bytes, add: Mapping[str, str]) -> None:
 
 
 def is_valid_path(path: str) -> bool:
-    """Unlike a query, a patch can reach a name with any character."""
+    """Whether a patch can use this dotted path. Unlike a query, a patch can reach a name with any character."""
     if len(path.encode()) > PATH_BYTES_MAX:
         return False
     return path.count(".") < DEPTH_MAX and all(names_of(path))
@@ -173,7 +174,7 @@ class Patcher:
         return Raw(elements[position]) if position < len(elements) else None, rest
 
     def _masked_if_lax(self, value: bytes) -> Sliced[bytes | None]:
-        """None if a stored value is an object in strict JSON. Raises NotPatchable if it is no object at all."""
+        """Masks a stored object, or returns None if it is strict JSON. Raises NotPatchable if it is no object."""
         self.spend(len(value))
         problem = _why_no_object(value)
         is_lax = not problem and not is_strict(value)
@@ -242,7 +243,7 @@ class Patcher:
         yield self.take_work()
 
     def _object(self, member: "Raw | Members | None") -> Sliced[Members | None]:
-        """The members of a member; None if it is no object."""
+        """Decodes a member that is an object. None for any other member."""
         if isinstance(member, Raw):
             return (yield from self.members(member)) if _is_object(member) else None
         return member
@@ -276,7 +277,7 @@ class Patcher:
                 yield self.take_work()
 
     def take_work(self) -> int:
-        """What was spent since the last call."""
+        """Returns the work that was spent since the last call."""
         work = self._work_left_at_pause - self._work_left
         self._work_left_at_pause = self._work_left
         return work
@@ -288,7 +289,7 @@ class Patcher:
 
 
 def _why_no_object(text: bytes) -> str:
-    """Empty if the text begins like a JSON object, and is not too deep."""
+    """Why a value can't be patched. Empty if it begins like a JSON object, and is not too deep."""
     if not begins_like_object(text):
         return "is not a JSON object"
     if is_too_deep(text):
@@ -301,12 +302,12 @@ def _is_object(text: Raw) -> bool:
 
 
 def _text_of(member: "Raw | Members") -> bytes:
-    """No sum or edit takes an object, so its members do not matter."""
+    """The JSON of a member. A decoded object gives `{}`, because no sum or edit takes an object."""
     return bytes(member) if isinstance(member, Raw) else b"{}"
 
 
 def summed(field: bytes, amount: decimal.Decimal) -> bytes:
-    """The JSON of a number, or of a text that spells one, after an exact addition. Raises NotPatchable.
+    """The JSON of a number, or of a string that spells one, after an exact addition. Raises NotPatchable.
 
     >>> summed(b"0.1", decimal.Decimal("0.2")), summed(b'"0.00000001"', decimal.Decimal("1e-8"))
     (b'0.3', b'"0.00000002"')
@@ -329,14 +330,14 @@ def summed(field: bytes, amount: decimal.Decimal) -> bytes:
 
 
 def number_in(field: bytes) -> decimal.Decimal | None:
-    """The value of a JSON number within the limits, or of a JSON text that spells one."""
+    """The value of a JSON number within the limits, or of a JSON string that spells one."""
     if len(field) > NUMBER_CHARACTERS_MAX + 2 or not field.isascii():
         return None
     return exact_number((field[1:-1] if field.startswith(b'"') else field).decode())
 
 
 def exact_number(number: str) -> decimal.Decimal | None:
-    """None unless it is a JSON number within the limits."""
+    """Parses a JSON number within the limits. None for anything else."""
     if len(number) > NUMBER_CHARACTERS_MAX or not _NUMBER.fullmatch(number):
         return None
     try:

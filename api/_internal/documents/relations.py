@@ -93,7 +93,7 @@ def is_converting(operand: bytes) -> bool:
 
 
 def _operand(text: bytes) -> Operand | None:
-    """None unless it is one value that is not null. Raises InvalidRequest for Extended JSON that is not valid."""
+    """Parses one non-null scalar, or returns None. Raises InvalidRequest for invalid Extended JSON."""
     if is_converting(text):
         try:
             converting = ConditionParser().operand(parse_json(text.decode()))

@@ -14,14 +14,14 @@ from .patterns import Pattern
 
 @dataclass(frozen=True, slots=True)
 class And:
-    """Without parts it always holds."""
+    """All parts hold. An `And` without parts is true."""
 
     parts: tuple["Condition", ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Or:
-    """Without parts it never holds."""
+    """At least one part holds. An `Or` without parts is false."""
 
     parts: tuple["Condition", ...]
 
@@ -69,7 +69,7 @@ class Size:
 
 @dataclass(frozen=True, slots=True)
 class OfType:
-    """`names` are those of `type_name`."""
+    """The field has one of these types, as `type_name` names them."""
 
     path: Path
     names: frozenset[str]
@@ -91,7 +91,7 @@ Condition: TypeAlias = And | Or | Not | Compare | OneOf | Exists | Prefix | Rege
 
 
 def all_of(parts: list[Condition]) -> Condition:
-    """An `And` without another directly in it, or the only part."""
+    """Combines conditions into one flat `And`. A single condition is returned as is."""
     flat = [each for part in parts for each in (part.parts if isinstance(part, And) else (part,))]
     return flat[0] if len(flat) == 1 else And(tuple(flat))
 
@@ -129,7 +129,7 @@ _NAMES = {Decimal: "double", str: "string", dict: "object", list: "array", bool:
 
 
 def type_name(value: Any) -> str | None:
-    """Of a decoded value. None for a missing one.
+    """The `$type` of a decoded value. None for a missing one.
 
     >>> [type_name(each) for each in (1, 2**31, 2**63, Decimal("1.0"))]
     ['int', 'long', 'double', 'double']

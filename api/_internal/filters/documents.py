@@ -1,6 +1,6 @@
 """Decodes the fields of a record that a filter or an aggregate names.
 
-A decoded value is None, a bool, an int, a Decimal, a str, a list or a dict. No number passes a float.
+A decoded value is None, a bool, an int, a Decimal, a str, a list or a dict. No number is rounded to a float.
 """
 
 import json
@@ -31,10 +31,10 @@ from ..values.paths import Path
 Document: TypeAlias = dict[str, Any]
 
 DECODED_VALUE_WORK = 128
-"""An element or member that is decoded by itself counts as so many more bytes of work."""
+"""The extra work (slicing.py) of an element or member that is decoded on its own."""
 
 ARRAY_WORK_FACTOR = 4
-"""Building the elements of an array counts as parsing their text so many times."""
+"""Building the elements of an array costs this many times the work of parsing their JSON."""
 
 
 _ARRAY, _OBJECT = b"[{"
@@ -51,7 +51,7 @@ class FieldReader:
         self._decode = msgspec.json.Decoder(members, float_hook=Decimal).decode
 
     def read_at_once(self, value: bytes) -> Document | None:
-        """The common case without a generator. None if only `read` can tell."""
+        """Decodes a small, strict record without a generator. None if the record needs `read`."""
         if len(value) > PIECE_BYTES or (len(value) > DEPTH_MAX and is_too_deep(value)):
             return None
         try:
@@ -61,14 +61,14 @@ class FieldReader:
             return None
 
     def skim(self, values: Iterable[bytes]) -> list[Document] | None:
-        """What `read` gives for small values, except that some may be no documents to it. None if one is unusual."""
+        """Decodes small records without checking depth or encoding, so `read` may reject some. None if one fails."""
         try:
             return list(map(self._decode, values))  # type: ignore[arg-type]
         except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError, RecursionError):
             return None
 
     def read(self, value: bytes) -> Sliced[Document | None]:
-        """None unless the value is a JSON object that an index of the latest rules would read.
+        """Decodes a record. None unless it is a JSON object that an index with the latest rules would read.
 
         >>> from ringhold.api._internal.slicing import finished
         >>> finished(FieldReader([("a", "b")]).read(b'{"a": {"b": 1.10}, "c": NaN}'))
@@ -107,7 +107,7 @@ def decoded(text: bytes | Raw, *, is_masked: bool = False) -> Sliced[Any]:
 
 
 def _decoded_array(text: bytes | Raw, *, is_masked: bool) -> Sliced[list[Any]]:
-    """A MiB has room for 500,000 elements. As a list of their texts, they would take 30 MiB and 30 ms at once."""
+    """Decodes an array in pieces. At once, the 500,000 elements that fit into a MiB would take 30 MiB and 30 ms."""
     cuts = yield from array_cuts(text)
     elements: list[Any] = []
     for before, after in pairwise([0, *cuts, len(text)]):

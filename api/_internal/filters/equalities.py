@@ -28,7 +28,7 @@ _match_operand = re.compile("|".join(_OPERANDS)).fullmatch
 
 
 class Equality(Struct, frozen=True):
-    """`operand` is the canonical JSON of the `value`, and `text` that of the whole filter."""
+    """The filter `field == value`. `operand` is the canonical JSON of the value, and `text` that of the filter."""
 
     field: str
     value: Value
@@ -37,7 +37,7 @@ class Equality(Struct, frozen=True):
 
 
 def equality_in(text: str) -> Equality | None:
-    """Returns None for any other filter.
+    """Parses a filter that is a simple equality. Returns None for any other.
 
     >>> equality_in('{"age": {"$eq":7}}')
     Equality(field='age', value=7, operand='7', text='{"age":{"$eq":7}}')

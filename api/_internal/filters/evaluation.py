@@ -2,6 +2,9 @@
 
 A partial index stores what these functions have decided (P15), so their results for a valid filter must never change.
 The exception is `$regex`, which no index has.
+
+There are three forms. A `Test` handles any filter, and yields its *work* so that a node can pause (slicing.py).
+A `FlatTest` and a `ScalarTest` are faster forms for top-level fields. A *composite* operand is an array or an object.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -45,22 +48,22 @@ from .patterns import Pattern
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
 FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]
-"""Gives the result of a `Test` and all the work that it yields. The result is None if only the `Test` can tell."""
+"""Returns the result of a `Test` and its total work. The result is None if only the `Test` can tell."""
 
 COMPARISON_WORK = 64
 CONVERSION_WORK = 512
-"""Work is counted in bytes that are parsed. A comparison, and the conversion of a text, count as so many."""
+"""The work, in parsed bytes, of a comparison and of converting a string."""
 _CHARACTER_WORK = 3 * FOLDING_WORK_FACTOR
 LONG_INTEGER_BITS = 256
 _LONG_INTEGER_WORK = 1_024
-"""For each so many bits. Python converts an integer to compare it with a Decimal: 4,000 digits take 0.3 ms."""
+"""The work per LONG_INTEGER_BITS. Comparing with a Decimal converts an integer: 4,000 digits take 0.3 ms."""
 _FLAT_WORK_MAX = 4_096
 """A `FlatTest` can't pause, so it must be a small part of a slice."""
 _IDLE_WORK = Surcharge(2 * COMPARISON_WORK)
-"""Of a step that compares nothing: it meets an empty array, or a condition without parts."""
+"""The work of a step that compares nothing: it meets an empty array, or a condition without parts."""
 _READING_WORK = 2 * COMPARISON_WORK
 _READINGS_PER_STEP = WORK_PER_STEP // 2 // _READING_WORK
-"""Each kind of operand, and each value within an array or an object, reads and may convert a value of the record."""
+"""A *reading* reads and may convert a stored value. Each kind of operand, and each nested operand, needs one."""
 
 
 def compiled(condition: Condition) -> Test:
@@ -127,7 +130,7 @@ def _compiled_in_steps(path: Path, operands: Sequence[Operand]) -> Test:
 
 
 def _tests_in_steps(alternatives: Iterable[list[Operand]]) -> list[Test]:
-    """Each alternative is one composite operand, or all of one kind. Small ones share a step."""
+    """Packs alternatives into tests of one step each. An alternative is a composite operand, or all of one kind."""
     tests: list[Test] = []
     joined: list[Operand] = []
     total = 0
@@ -150,7 +153,7 @@ def _in_one_step(test: ValueTest, readings: int, value: Any) -> Sliced[bool]:
 
 
 def _equals(operand: Operand, value: Any) -> Sliced[bool]:
-    """As `equality_test`, with a step for each member. Nothing is compiled ahead, because parsing can't pause."""
+    """Tests equality with a step for each member. Nothing is compiled ahead, because parsing can't pause."""
     yield _IDLE_WORK
     if not operand.is_composite:
         return bool(value is None if operand.value is None else reading_of(operand)(value) == operand.value)
@@ -186,12 +189,12 @@ def _flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
 
 
 def _is_no_object(value: Any) -> bool:
-    """No path leads into a scalar. For an object, only the full `Test` can tell."""
+    """Whether a value is no object, so that no path leads into it. For an object, only the full `Test` can tell."""
     return type(value) is not dict
 
 
 def compiled_flat(condition: Condition) -> FlatTest:
-    """The commonest filter without generators: only `_flat_comparisons`, of fields without arrays."""
+    """Compiles a filter without generators, if it has only `_flat_comparisons`. Arrays stay undecided."""
     comparisons = _flat_comparisons(condition)
     if len(comparisons) < (len(condition.parts) if isinstance(condition, And) else 1):
         return undecided
@@ -312,7 +315,7 @@ def _needs_steps(operands: Sequence[Operand]) -> bool:
 
 
 def _by_kind(operands: Sequence[Operand]) -> list[list[Operand]]:
-    """Those that are not composite."""
+    """Groups the operands that are not composite by their kind."""
     kinds: dict[object, list[Operand]] = {}
     for operand in operands:
         if not operand.is_composite:
@@ -329,7 +332,7 @@ def _readings(operand: Operand) -> int:
 
 
 def _work_of(operands: Sequence[Operand]) -> int:
-    """Of testing one value. Operands of one type are looked up in a set, but each composite one is walked."""
+    """The work of testing one value. Operands of one type are looked up in a set, but each composite one is walked."""
     work = COMPARISON_WORK + CONVERSION_WORK * len({(each.conversion, each.zone) for each in operands} - {(None, None)})
     for operand in operands:
         if isinstance(operand.value, tuple):
@@ -377,7 +380,7 @@ def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[
 
 
 def _any_folded(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[bool]:
-    """As `_any_value`. Unlike other conversions, folding can take a thousand times as long for one text as another."""
+    """Tests like `_any_value`, but charges for case folding, whose time varies a thousandfold between strings."""
     for value in values_at(document, path):
         if value is DEAD_END:
             yield _IDLE_WORK
@@ -424,7 +427,7 @@ def _any_element(path: Path, test: Test, document: Any) -> Sliced[bool]:
 
 
 def _holds_in(test: Test, element: Any) -> Sliced[bool]:
-    """As in MongoDB, an array within the array is an object whose names are its positions."""
+    """Tests an element that is an object. As in MongoDB, a nested array is an object whose names are its positions."""
     if type(element) is list:
         members = {}
         for position, member in enumerate(element):

@@ -1,4 +1,4 @@
-"""Reads the text of a filter. Whatever it does not understand is an error, so no condition is ever ignored.
+"""Parses the JSON of a filter. Whatever it does not understand is an error, so no condition is ever ignored.
 
 Functions raise InvalidRequest with the reason FILTER_INVALID.
 """
@@ -53,7 +53,7 @@ FILTER_BYTES_MAX = 128 * KIB
 CONDITIONS_MAX = 200
 """The operators of a filter, of which each value of `$all` is one."""
 OPERANDS_MAX = 2_500
-"""The values of a filter, also those within arrays and objects. So many UUIDs fit into FILTER_BYTES_MAX."""
+"""The values of a filter, also those within arrays and objects. This many UUIDs fit into FILTER_BYTES_MAX."""
 SHORT_FILTER_BYTES_MAX = 64 * KIB
 SHORT_OPERANDS_MAX = 2_000
 """The limits of version 0.3.0."""
@@ -83,7 +83,7 @@ _encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted"
 
 @dataclass(frozen=True)
 class Filter:
-    """`text` is the same for all filters that differ only in spaces, escapes and the order of names."""
+    """A parsed filter. Its canonical `text` does not depend on spaces, escapes or the order of names."""
 
     text: str
     root: Condition = field(compare=False, repr=False)
@@ -93,13 +93,13 @@ class Filter:
     is_long: bool = field(default=False, compare=False, repr=False)
     """Whether it is beyond the limits of version 0.3.0."""
     has_later_operators: bool = field(default=False, compare=False, repr=False)
-    """Whether it has one that version 0.3.0 lacks."""
+    """Whether it has an operator that version 0.3.0 lacks."""
     has_pattern: bool = field(default=False, compare=False, repr=False)
     equality: Equality | None = field(default=None, compare=False, repr=False)
 
     @cached_property
     def test(self) -> Test:
-        """For a caller that has decoded the record already, with all fields that `paths_of(root)` names.
+        """The test of a record that is already decoded, with all fields that `paths_of(root)` names.
 
         It is compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
         """
@@ -108,7 +108,7 @@ class Filter:
 
     @cached_property
     def test_flat(self) -> FlatTest:
-        """Compiling can't pause, so a long filter has only its `test`."""
+        """The fast test without pauses. Compiling can't pause either, so for a long filter it decides nothing."""
         return compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
 
     @property
@@ -122,7 +122,7 @@ class Filter:
 
     @property
     def is_empty(self) -> bool:
-        """The empty filter is no filter: it also matches values that are not JSON objects."""
+        """Whether this is `{}`, which also matches values that are not JSON objects."""
         return self.text == "{}"
 
     def matches(self, value: bytes) -> bool:
@@ -140,7 +140,7 @@ class Filter:
         return document, is_match, work
 
     def matches_sliced(self, value: bytes, key: bytes | None = None) -> Sliced[bool]:
-        """PatternTooCostly names the `key`, so pass it only if the user may read the record."""
+        """`matches` with pauses. PatternTooCostly names the `key`, so pass it only if the user may read the record."""
         if self.is_empty:
             return True
         document = yield from self.reader.read(value)
@@ -151,7 +151,7 @@ class Filter:
 
 
 def filter_text(given: Mapping[str, Any] | str) -> str:
-    """The text of a filter that a program has given. It is not checked. Raises TypeError for objects without a form.
+    """Encodes an application's filter as JSON, unchecked. Raises TypeError for an object without a JSON form.
 
     >>> filter_text({"total": {"$gt": Decimal("9.50")}, "day": date(2026, 1, 31)})
     '{"total":{"$gt":{"$numberDecimal":"9.50"}},"day":{"$date":"2026-01-31"}}'
@@ -234,7 +234,7 @@ def _path_and_reader(name: str) -> tuple[Path, FieldReader]:
 
 
 def parse_json(text: str) -> Any:
-    """JSON with exact numbers, and with the names of its objects in order."""
+    """Decodes JSON with exact numbers, and with the names of its objects sorted."""
     if is_too_deep(text.encode(errors="replace")):
         raise invalid_filter(f"the filter is nested more than {DEPTH_MAX} levels deep")
     try:
@@ -374,13 +374,13 @@ class ConditionParser:
         return all_of(prefixes if pattern.is_prefix else [*prefixes, Regex(path, pattern)])
 
     def _of_listed(self, path: Path, listed: list[Any]) -> Condition:
-        """The list of `$in`."""
+        """Parses the list of `$in`."""
         patterns = [self.of_field(path, each) for each in listed if _is_pattern(each)]
         values = OneOf(path, tuple(self.operand(each) for each in listed if not _is_pattern(each)))
         return Or((values, *patterns) if values.operands else tuple(patterns)) if patterns else values
 
     def _of_required(self, path: Path, written: Any) -> Condition:
-        """One element of the list of `$all`."""
+        """Parses one element of the list of `$all`."""
         if isinstance(written, dict) and written.keys() in ({"$elemMatch"}, {COMPILED}):
             return self.of_field(path, written)
         return self._of_operator(path, Operator.EQUAL, written)
@@ -415,7 +415,7 @@ class ConditionParser:
         return Operand(frozenset((name, self._inner_operand(member)) for name, member in written.items()))
 
     def _inner_operand(self, written: Any) -> Operand:
-        """An array or an object is compared without a pause, so it must not have many texts to fold."""
+        """Parses a nested operand. It can't be caseless, because arrays and objects are compared without a pause."""
         if (operand := self.operand(written)).conversion is Conversion.CASELESS:
             raise invalid_filter("$caseless can't stand within an array or an object: use $in, $all or a path")
         return operand

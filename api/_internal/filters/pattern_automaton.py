@@ -18,10 +18,10 @@ from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterS
 from .pattern_syntax import Instruction, Operation, Program
 
 STARTS_MAX = 16
-"""Each needs its own pass over the text."""
+"""The starts of a pattern. Each needs its own pass over the text."""
 START_CHARACTERS_MAX = 16
 SCANNED_PER_WORK = 8
-"""The characters that a substring search passes."""
+"""The characters that a substring search passes for one unit of work."""
 
 
 CACHE_BYTES_MAX = 2 * MIB
@@ -33,7 +33,7 @@ _TRANSITION_BYTES = 96
 UNLIMITED_SEARCH_MAX = 2 * MIB
 _WIDTHS_PER_PIECE = 8
 """A search has no work limit up to this product of the automaton's size and the text's length, which counts as at most
-so many longest matches. Version 0.4.0 accepted searches by this rule, with larger sizes, so it must not get stricter.
+_WIDTHS_PER_PIECE longest matches. Version 0.4.0 accepted searches by this rule, with larger sizes, so it can't tighten.
 """
 
 _SHIFT_MAX = 16
@@ -42,7 +42,7 @@ _SHIFT_MAX = 16
 CHARACTER_WORK = 2
 _CHUNK_CHARACTERS = WORK_PER_STEP // CHARACTER_WORK
 _SKIP_CHARACTERS_MIN = 32
-"""The automaton reads so many characters in about the time that an attempt to skip takes."""
+"""The automaton reads this many characters in about the time that an attempt to skip takes."""
 _INSTRUCTION_WORK = 384
 _TRANSITION_WORK = 256
 _SET_WORK = 256
@@ -79,7 +79,7 @@ _SINGLE_FOLDS = {"\u0130": "i", "\u0131": "i", "\u00df": "s", "\u1e9e": "s"}
 
 
 def shape_of(instruction: Instruction, operands: list[MatchShape]) -> MatchShape:
-    """Pops the operands of the instruction from the stack."""
+    """Computes the shape of an instruction, and pops the shapes of its operands from the stack."""
     if isinstance(instruction, str):
         return MatchShape(1, exact=frozenset(instruction))
     if isinstance(instruction, CharacterSet):
@@ -113,7 +113,7 @@ def _sequence(left: MatchShape, right: MatchShape) -> MatchShape:
 
 
 def folded(text: str) -> str:
-    """Is the same for all case variants in all dialects. Only rare characters, such as ligatures, get longer."""
+    """Folds case alike for all dialects. Only rare characters, such as ligatures, get longer."""
     if not text.isascii():
         for letter, replacement in _SINGLE_FOLDS.items():
             text = text.replace(letter, replacement)
@@ -128,7 +128,7 @@ class StartFinder:
         self._found = dict.fromkeys(starts, -1)
 
     def next_from(self, offset: int) -> Sliced[int]:
-        """The length of the text if there is no further start."""
+        """The offset of the next start, or the length of the text if there is none."""
         for start, previous in self._found.items():
             if previous < offset:
                 found = self._text.find(start, offset)
@@ -278,7 +278,7 @@ def build_automaton(program: Program) -> Sliced["Automaton"]:
 
 
 class Automaton:
-    """Paused searches and threads can share one, because a state stays valid after the cache has dropped it."""
+    """A lazily built DFA. Paused searches and threads can share it: a state stays valid after the cache drops it."""
 
     def __init__(self, *, positions: _Positions, shape: MatchShape, work_type: type[int]) -> None:
         self._states: dict[tuple[int, str], _State] = {}
@@ -299,7 +299,7 @@ class Automaton:
         self._starts = sorted(map(folded, starts) if positions.is_caseless else starts)
 
     def for_length(self, length: int) -> "Automaton":
-        """A search that may be refused starts with an empty cache, so that it has the same outcome every time."""
+        """The automaton for a text of this length. A search that may be refused gets an empty cache, to be repeatable."""
         if self._size * min(length, _WIDTHS_PER_PIECE * self._shape.width) <= UNLIMITED_SEARCH_MAX:
             return self
         return Automaton(positions=self._positions, shape=self._shape, work_type=LimitedWork)
@@ -332,7 +332,7 @@ class Automaton:
         return state is _FOUND
 
     def _start_finder(self, text: str) -> Sliced[StartFinder | None]:
-        """None if folding the case would change the offsets."""
+        """Creates the finder of starts for a text. None if folding its case would change the offsets."""
         if not self._positions.is_caseless:
             return StartFinder(text, self._starts)
         pieces = []

@@ -42,7 +42,7 @@ VARIANTS_OF_ASCII = "\u0130\u0131\u017f\u212a"
 
 
 class Dialect(Enum):
-    """A pattern selects its dialect by starting with the value. Version 0.4.0 skips that as a comment."""
+    """A regex dialect. A pattern selects one by starting with its value, which version 0.4.0 skips as a comment."""
 
     PYTHON = "(?#python)"
     PYTHON_ASCII = "(?#python-ascii)"
@@ -50,7 +50,7 @@ class Dialect(Enum):
 
 
 class CharacterSet(NamedTuple):
-    """`ranges` include both ends. Each of `classes` is a test, and whether it is negated."""
+    """A character class. `ranges` include both ends. Each of `classes` is a test, and whether it is negated."""
 
     ranges: tuple[tuple[str, str], ...] = ()
     classes: tuple[tuple[CharacterTest, bool], ...] = ()
@@ -84,7 +84,7 @@ class Assertion(Enum):
     NO_WORD_BOUNDARY = auto()
 
     def holds(self, before: str, after: str, dialect: Dialect) -> bool:
-        """`before` and `after` are results of `kind_of`."""
+        """Whether the assertion holds between two symbols, which are given as results of `kind_of`."""
         if self is Assertion.TEXT_START:
             return before == START
         if self is Assertion.TEXT_END:

@@ -23,11 +23,11 @@ from .pattern_characters import (
 
 REPEATS_MAX = 1_000
 INSTRUCTIONS_MAX = 20_000
-"""For all patterns of a filter together. It bounds their memory, and the time for one character."""
+"""The limit for all patterns of a filter together. It bounds their memory, and the time for one character."""
 PROPERTIES_MAX = 32
 """The different names after `\\p` in a pattern. Looking up a script can't pause."""
 NOT_EMPTY = "(?#not-empty)"
-"""After the marker of a Python dialect: the empty string does not match."""
+"""A marker that follows that of a Python dialect, and says that the empty string does not match."""
 
 _ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|0[0-7]{0,2}|.)"
 _POSIX_CLASS = r"\[:\^?[a-z]+:\]"
@@ -43,11 +43,11 @@ _COUNTS: dict[str, tuple[int, int | None]] = {"*": (0, None), "+": (1, None), "?
 
 
 class BadPattern(Exception):
-    """Its text says why."""
+    """A pattern is invalid or not supported. The message says why."""
 
 
 class Operation(Enum):
-    """EMPTY has no operand, OPTIONAL (`?`) and LOOP (`+`) have one, and the others two."""
+    """An operator of the program. EMPTY has no operand, OPTIONAL (`?`) and LOOP (`+`) one, and the others two."""
 
     EMPTY = auto()
     OPTIONAL = auto()
@@ -61,8 +61,9 @@ Instruction: TypeAlias = str | CharacterSet | Assertion | Operation | int
 
 
 class Program(NamedTuple):
-    """A matching text starts with `prefix` and contains `required`. If `is_prefix`, the prefix alone decides.
+    """A parsed pattern: its postfix instructions, and the literals that every match has.
 
+    A matching text starts with `prefix` and contains `required`. If `is_prefix`, the prefix alone decides.
     In lower case, it also contains `required_lower`, which is ASCII.
     """
 
@@ -81,7 +82,7 @@ class _Syntax(NamedTuple):
     token: re.Pattern[str]
     set_item: re.Pattern[str]
     ignored: re.Pattern[str]
-    """With the option x."""
+    """What the option x skips."""
 
 
 def _syntax(*, set_item: str, comment: str, ignored: str) -> _Syntax:
@@ -107,7 +108,7 @@ _PYTHON = _syntax(set_item=_ESCAPE, comment=r"\\.|[^)]", ignored=r"[ \t-\r]|#(?:
 
 @dataclass(slots=True)
 class _Group:
-    """`items` counts those of the current branch. The last starts at `repeatable_start`, if it can be repeated."""
+    """An open group. `items` counts its current branch. The last item starts at `repeatable_start`, if repeatable."""
 
     options: set[str]
     start: int = 0
@@ -119,7 +120,7 @@ class _Group:
 
 
 def parse_program(pattern: str, options: str) -> Program:
-    r"""`options` has letters of imsx.
+    r"""Parses a pattern. `options` has letters of imsx.
 
     >>> program = parse_program(r"^ab c+ \s milk # a comment", "x")
     >>> program.prefix, program.required
@@ -196,7 +197,7 @@ class _Parser:
                 raise BadPattern(_why_unknown(text))
 
     def _options(self, token: re.Match[str]) -> None:
-        """For the rest of the current group, or for a new one."""
+        """Sets inline options for the rest of the current group, or opens a new group with them."""
         options = (self._group.options | set(token["on"])) - set(token["off"] or "")
         if token[0].endswith(":"):
             self._open(options)
@@ -311,7 +312,7 @@ class _Parser:
         self._group.repeatable_start = start
 
     def _repeat(self, token: re.Match[str]) -> None:
-        """Whether a repetition is lazy changes which match is found, but not whether there is one."""
+        """Applies a quantifier. Laziness is ignored: it changes which match is found, but not whether there is one."""
         text, start = token[0], self._group.repeatable_start
         if len(text) > 1 and text.endswith("+"):
             raise BadPattern(f"{text[:20]} is possessive, which needs backtracking")
@@ -331,7 +332,7 @@ class _Parser:
 
 
 def _longest_run(characters: list[str]) -> str:
-    """The last of equally long runs, because the search looks for the first anyway (pattern_automaton.py)."""
+    """The longest run of literals. The last wins a tie, because the automaton looks for the first anyway."""
     runs = ["".join(run) for is_literal, run in groupby(characters, bool) if is_literal]
     return max(reversed(runs), key=len, default="")
 

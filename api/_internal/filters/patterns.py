@@ -18,7 +18,7 @@ from .pattern_syntax import BadPattern, check_size, parse_program
 
 PATTERNS_MAX = 16
 CHARACTERS_MAX = 4_096
-"""These two are for all patterns of a filter together, which is parsed without a pause."""
+"""The limits for all patterns of a filter together, which is parsed without a pause."""
 
 RECORD_WORK_MAX = 128 * MIB
 """The `LimitedWork` of all patterns for one record: a few seconds."""
@@ -28,7 +28,7 @@ AUTOMATA_CACHED_MAX = 2 * PATTERNS_MAX
 
 _CALL_WORK = 256
 _PARSING_WORK = 256
-"""For each character of a pattern."""
+"""The work of parsing one character of a pattern."""
 _CLOCK_CHECK = Surcharge(0)
 """Replaces `SharedWork`, so that only elapsed time ends its slices."""
 
@@ -43,14 +43,14 @@ class PatternTooCostly(InvalidRequest):
 
 
 def too_costly(key: bytes | None = None) -> PatternTooCostly:
-    """Pass the key only if the user may read it."""
+    """The error for a record that needs too much work. Pass the key only if the user may read it."""
     record = "a record" if key is None else f"the record {key.decode(errors='backslashreplace')[:200]!r}"
     return PatternTooCostly(Reason.FILTER_INVALID, f"$regex needs too much work for {record}: {_ADVICE}")
 
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """`text` and `options` are as they were given. The rest summarizes their `Program`, of `size` instructions."""
+    """A regular expression as it was given. The other fields summarize its `Program`, of `size` instructions."""
 
     text: str
     options: str
@@ -81,7 +81,7 @@ class Pattern:
 
 @dataclass(slots=True)
 class _CacheSlot:
-    """Is filled later, because building an automaton pauses."""
+    """The cache entry of a pattern. It is filled later, because building an automaton pauses."""
 
     automaton: Automaton | None = None
 
@@ -92,7 +92,7 @@ def _cache_slot(_text: str, _options: str) -> _CacheSlot:
 
 
 def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> Pattern:
-    """`others` are those that the filter has already. Raises BadPattern."""
+    """Parses a pattern. `others` are the patterns that the filter already has. Raises BadPattern."""
     if unknown := set(options) - set("imsux"):
         raise BadPattern(f"there is no option {min(unknown)!r}: use i, m, s and x")
     for other in others:

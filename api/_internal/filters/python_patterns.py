@@ -23,7 +23,7 @@ _OPTIONS = {"i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE, "s": re.DOTAL
 _UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
 _FOLDED_TO_ASCII = re.compile(rf"[{VARIANTS_OF_ASCII}]|-\\?[^\x00-\u012f]|\\[uU]")
 _UNLIKE_LAYOUT = re.compile(r"[\x85\u200e\u200f\u2028\u2029]|#.*\\\n|\(\?#[^)]*\\\)")
-"""To Python these are no spaces in a verbose pattern, and a comment continues after a backslash."""
+"""Layout that differs: Python's verbose mode keeps these spaces, and its comments continue after a backslash."""
 _MARKED = re.compile(
     r'("\$regularExpression":\{"options":"[a-z]*","pattern":")'
     f"(?:{re.escape(Dialect.PYTHON.value)}|{re.escape(Dialect.PYTHON_ASCII.value)})(?:{re.escape(NOT_EMPTY)})?"
@@ -54,7 +54,7 @@ def difference_from_pcre(text: str, options: str) -> Difference:
 
 
 def pattern_with_dialect(compiled: Any) -> dict[str, str]:
-    r"""`written_pattern`, with the marker that it needs. A pattern of PyMongo, or of bytes, stays PCRE.
+    r"""Returns `written_pattern` with the dialect marker that it needs. Patterns of PyMongo or of bytes stay PCRE.
 
     >>> pattern_with_dialect(re.compile(r"\w"))
     {'pattern': '(?#python)\\w', 'options': ''}

@@ -1,1 +1,1 @@
-"""The machine that a program runs on: its files, its operating system and the installed distribution."""
+"""The local machine: its files, its operating system and the installed distribution."""

@@ -1,4 +1,4 @@
-"""Files and folders that survive a power loss."""
+"""Writes files and creates directories so that they survive a power loss."""
 
 import os
 from pathlib import Path
@@ -33,7 +33,7 @@ def open_for_locking(path: Path, flags: int = 0) -> int:
 
 
 def make_folder(path: Path) -> None:
-    """Create a folder and its parents if they are missing, durably. Only this user can read a new folder."""
+    """Create a directory and its missing parents, durably. Only this user can read a new directory."""
     if path.is_dir():
         return
     make_folder(path.parent)
@@ -47,5 +47,5 @@ def sync_file(path: Path) -> None:
 
 
 def sync_folder(path: Path) -> None:
-    """Make the file names in a folder durable: creating or renaming a file changes its folder, not the file."""
+    """Make the names in a directory durable: creating or renaming a file changes its directory, not the file."""
     sync_file(path)

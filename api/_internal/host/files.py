@@ -11,14 +11,14 @@ from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from ...limits import MIB
 
 PEM_BYTES_MAX = 16 * MIB
-"""Certificates and keys. The CAs of a system take about 200 KiB."""
+"""The limit for files of certificates and keys. The CAs of a system take about 200 KiB."""
 
 UTF_16_MARKS = (BOM_UTF16_LE, BOM_UTF16_BE)
 """How a file begins that Windows PowerShell has written with `>`."""
 
 
 def read_at_most(path: str | os.PathLike[str], bytes_max: int) -> bytes:
-    """Raises OSError, also if the file is larger."""
+    """Reads a whole file. Raises OSError, also if it has more than `bytes_max`."""
     with open(path, "rb") as file:
         content = file.read(bytes_max + 1)
     if len(content) > bytes_max:
@@ -50,7 +50,7 @@ def plain_utf8(content: bytes) -> bytes:
 
 
 def read_pem(path: str | os.PathLike[str]) -> bytes:
-    """Certificates or a key, without byte order marks, which OpenSSL skips and gRPC does not. Raises OSError.
+    """Reads certificates or a key, and strips byte order marks, which gRPC does not skip. Raises OSError.
 
     UTF-16 is refused, because Python's TLS reads the file itself.
     """

@@ -1,4 +1,4 @@
-"""Takes the clients of a process through its forks. See docs/reference/python.md.
+"""Keeps the clients of a process working across forks. See docs/reference/python.md.
 
 gRPC survives a fork only if no thread is inside it. So a fork waits until the attempts of all clients have ended or
 are cancelled, and new ones wait. The child has copies of its parent's channels, but not the threads that serve
@@ -27,7 +27,7 @@ CANCELLATION_S = 0.05
 """The time that grpc.aio gets to end a cancelled call, which it does not report. It usually needs less than 1 ms."""
 
 POLL_INTERVAL_S = 0.001
-"""Both sides poll: a signal handler that interrupts a thread with a lock could wait for that lock forever."""
+"""Forks and attempts both poll: a signal handler that interrupts a lock's holder could wait for it forever."""
 
 Attempt: TypeAlias = tuple[int, float, Callable[[], None]]
 """The thread that is inside gRPC, how long a fork waits for it, and what cancels its attempt."""
@@ -48,13 +48,13 @@ class Closable(Protocol):
 
 
 class ForkGuard:
-    """What the clients of this process have to know of each other when it forks."""
+    """Coordinates the clients of this process with its forks."""
 
     def __init__(self) -> None:
         self.pid = os.getpid()
         self.channels: WeakSet[object] = WeakSet()
         self.sockets: WeakSet[Closable] = WeakSet()
-        """Those of direct connections. A child closes its copies, so that it takes no response from its parent."""
+        """The sockets of direct connections. A child closes its copies, so that it takes none of its parent's data."""
         self.loops: WeakSet[AsyncCalls] = WeakSet()
         self.loop_threads: set[int] = set()
         """The threads in which an AsyncClient has been used."""
@@ -81,7 +81,7 @@ class ForkGuard:
         around_forks(before=self._prepare, in_parent=self._resume, in_child=self.notice_fork)
 
     def add_channel(self, channel: object, *, is_blocking: bool) -> None:
-        """Call it for each new channel."""
+        """Registers a new channel, which a forked child must never free."""
         self.channels.add(channel)
         self._has_used_grpc = True
         if is_blocking and not self._is_first_before_forks:
@@ -91,7 +91,7 @@ class ForkGuard:
             self.watch_forks()
 
     def enter(self, attempt: Attempt) -> None:
-        """Returns when no other thread is forking. `leave` must follow, also if this is interrupted."""
+        """Registers an attempt, once no other thread is forking. `leave` must follow, even after an interruption."""
         self._attempts.append(attempt)
         while self._forking and attempt[0] not in self._forking:
             self.leave(attempt)
@@ -112,7 +112,7 @@ class ForkGuard:
             raise RuntimeError(f"gRPC can't be used in this forked process: {problem}, {START_WITHOUT_FORK}")
 
     def notice_fork(self) -> None:
-        """Does nothing unless this is a new child. Servers in C, such as uWSGI, fork without Python's functions."""
+        """Resets the state in a new child. Clients call it too, because servers such as uWSGI bypass Python's hooks."""
         if self.pid == os.getpid():
             return
         for channel in list(self.channels):

@@ -13,7 +13,7 @@ PACKAGE = Path(__file__).parents[3]
 
 
 def has_nodes() -> bool:
-    """In ringhold-client, `ringhold.node` is a module instead of a package."""
+    """Whether the full distribution is installed. In ringhold-client, `ringhold.node` is a module, not a package."""
     spec = find_spec("ringhold.node")
     return spec is not None and spec.submodule_search_locations is not None
 
@@ -25,7 +25,7 @@ def install_command(extra: str) -> str:
 
 @contextmanager
 def imports_of_extra(extra: str) -> Iterator[None]:
-    """If an import in the block finds no module, its error says how to install the extra."""
+    """Adds the command that installs an extra to any ModuleNotFoundError in the block."""
     try:
         yield
     except ModuleNotFoundError as missing:

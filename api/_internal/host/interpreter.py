@@ -20,7 +20,7 @@ PARENT_VARIABLES = (
 
 
 def python_executable() -> str:
-    """In a host that embeds Python, such as uWSGI, `sys.executable` is the host. Raises FileNotFoundError."""
+    """Finds the interpreter, which `sys.executable` is not under hosts such as uWSGI. Raises FileNotFoundError."""
     own = Path(sys.executable or "")
     name = f"python{sys.version_info.major}.{sys.version_info.minor}"
     candidates = [Path(prefix, "bin", name) for prefix in (sys.exec_prefix, sys.base_exec_prefix)]
@@ -55,7 +55,7 @@ def import_path() -> list[str]:
 
 
 def real_paths(*paths: str) -> list[str]:
-    """Omits relative paths if the working directory has been deleted."""
+    """Resolves paths. It omits relative ones if the working directory has been deleted."""
     resolved = []
     for path in paths:
         with suppress(FileNotFoundError):

@@ -26,19 +26,19 @@ WAIT_S_MAX = 3_600.0 if IS_POSIX else 0.2
 """The longest single wait for a lock. On Windows Ctrl-C takes effect only after it."""
 
 FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None) if IS_POSIX else None
-"""On macOS `fsync` leaves the data in the cache of the drive. This request empties the cache."""
+"""The `fcntl` request that empties the drive's cache, in which `fsync` leaves the data on macOS."""
 
 DESCRIPTORS_MAX = 10_240
 """OPEN_MAX of macOS. Its hard limit is "unlimited", but it may refuse a soft limit above this one."""
 
 LOCKED_OFFSET = 2**31 - 2
-"""Windows locks bytes, not files. Any byte will do, also one after the end."""
+"""The byte to lock on Windows, which locks bytes and not files. Any byte will do, even one after the end."""
 
 ZEROS_BYTES = 1024 * 1024
 
 
 def _clock() -> Callable[[], float]:
-    """CLOCK_MONOTONIC stops during a suspend on Linux, but not on macOS. `time.monotonic` stops except on Windows."""
+    """A clock that runs during a suspend. CLOCK_MONOTONIC does on macOS, and `time.monotonic` only on Windows."""
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic if clock is None else partial(time.clock_gettime, clock)
 
@@ -68,7 +68,7 @@ def sync_content(descriptor: int) -> None:
 
 
 def sync_path(path: os.PathLike[str]) -> None:
-    """Make a file or the names in a folder durable. Windows can't open a folder. Raises OSError."""
+    """Make a file, or the names in a directory, durable. Windows can't open a directory. Raises OSError."""
     if not IS_POSIX and os.path.isdir(path):
         return
     descriptor = os.open(path, os.O_RDONLY if IS_POSIX else os.O_RDWR)
@@ -79,13 +79,13 @@ def sync_path(path: os.PathLike[str]) -> None:
 
 
 def complete_syncs(folder: os.PathLike[str]) -> None:
-    """Make durable what a library has synced with a plain `fsync` on the drive of this folder. Raises OSError."""
+    """Make durable what a library has synced with a plain `fsync` on the drive of this directory. Raises OSError."""
     if FULL_SYNC is not None:
         sync_path(folder)
 
 
 def _full_sync(descriptor: int) -> bool:
-    """False if the system or the file system has no such request, as network shares don't."""
+    """Sync with FULL_SYNC. False if the system or the file system lacks it, as network shares do."""
     if FULL_SYNC is None:
         return False
     try:
@@ -108,7 +108,7 @@ def allocate(descriptor: int, size: int) -> None:
 
 
 def lock_file_shared(descriptor: int) -> None:
-    """Like `lock_file`, but other shared locks are allowed. POSIX only."""
+    """Take a shared lock, as `lock_file` takes an exclusive one. POSIX only."""
     fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
 
@@ -136,13 +136,13 @@ def lock_file(descriptor: int) -> None:
 
 
 def allow_rename(file: IO[bytes]) -> None:
-    """Call it before an open file is renamed or removed. Windows needs it closed; elsewhere it keeps its lock."""
+    """Prepare an open file for being renamed or removed. Windows needs it closed; elsewhere it keeps its lock."""
     if not IS_POSIX:
         file.close()
 
 
 def set_mode(descriptor: int, mode: int) -> None:
-    """Set who may use a file. On Windows a file has the rights of its folder. Raises OSError."""
+    """Set who may use a file. On Windows a file has the permissions of its directory. Raises OSError."""
     if IS_POSIX:
         os.fchmod(descriptor, mode)
 

@@ -1,7 +1,7 @@
-"""Folds a text so that its case and its Unicode form do not count. See docs/internals/formats.md.
+"""Folds a string so that its case and its Unicode form do not count. See docs/internals/formats.md.
 
 This is the "compatibility caseless match" (Unicode Standard, section 3.13, D146) of Unicode 14, in every version of
-Python: folded texts are stored (P15). Unicode never changes how it folds a character that it has assigned, so it is
+Python: folded strings are stored (P15). Unicode never changes how it folds a character that it has assigned, so it is
 enough to keep the later characters away from Python's tables.
 """
 
@@ -43,11 +43,11 @@ _FOLDED_RANGES = """
 _PIECE_CHARACTERS = 64
 
 FOLDING_WORK_FACTOR = 128
-"""Work is counted in bytes that are parsed. Folding a byte of a text that is not ASCII takes up to so much."""
+"""The most work, in parsed bytes, that folding one byte of a non-ASCII string takes."""
 
 
 def folded(text: str) -> str:
-    """Each character becomes 1 to 18. The result is decomposed, so that a letter is a prefix of itself with an accent.
+    """Folds each character to 1 to 18. The result is decomposed, so a letter is a prefix of itself with an accent.
 
     >>> folded("Straße"), folded("\\N{ANGSTROM SIGN}") == folded("a\\N{COMBINING RING ABOVE}")
     ('strasse', True)
@@ -69,7 +69,7 @@ def _folded_run(run: re.Match[str]) -> str:
 
 
 def _decomposed(form: Literal["NFD", "NFKD"], text: str) -> str:
-    """As `normalize`, which takes quadratic time to sort a long run of combining marks."""
+    """Normalizes in pieces, because `normalize` takes quadratic time to sort a long run of combining marks."""
     if len(text) <= _PIECE_CHARACTERS:
         return normalize(form, text)
     starts = range(0, len(text), _PIECE_CHARACTERS)

@@ -1,4 +1,4 @@
-"""Converts the text in a field of an index to the value that it stands for, by each version of the rules.
+"""Converts the string in an indexed field to the datetime, date, UUID, number or caseless string that it stands for.
 
 The formats are narrower than what Python accepts: all nodes must derive the same entries from a record, whatever their
 version of Python (P15).
@@ -20,7 +20,7 @@ CASELESS_CHARACTERS_MAX = 1_024
 
 
 class Conversion(StrEnum):
-    """The type that the text of a field stands for."""
+    """The type that the string of a field stands for."""
 
     DATETIME = "datetime"
     DATE = "date"
@@ -40,7 +40,7 @@ FIRST_FORMATS = {
     Conversion.UUID: re.compile(r"[0-9a-fA-F]{8}(-?)(?:[0-9a-fA-F]{4}\1){3}[0-9a-fA-F]{12}"),
     Conversion.NUMBER: re.compile(rf"[+-]?[0-9]+(?:\.[0-9]+)?{_EXPONENT}"),
 }
-"""The texts that version 1 of the rules accepts. Version 2 accepts more, and gives these the same values."""
+"""The strings that version 1 of the rules accepts. Version 2 accepts more, and gives these the same values."""
 
 _FORMATS = FIRST_FORMATS | {
     Conversion.DATETIME: re.compile(rf"{_DATE}{_TIME}(?:Z|[+-]{_HOUR}(?::?[0-5][0-9])?)?"),
@@ -59,7 +59,7 @@ _PARSERS = {
 def convert_text(
     text: str, conversion: Conversion, zone: TimeZone | None = None
 ) -> datetime | date | UUID | Decimal | str:
-    """Returns the value that a text stands for. Raises InvalidRequest, whose message does not contain the text.
+    """Returns the value that a string stands for. Raises InvalidRequest, whose message does not contain it.
 
     >>> convert_text("19.90", Conversion.NUMBER)
     Decimal('19.90')
@@ -82,7 +82,7 @@ def convert_text(
 
 
 def caseless_value(text: bytes) -> bytes:
-    """The index value of a text in UTF-8, which may have lone surrogates. Raises InvalidRequest."""
+    """The index value of a string in UTF-8, which may have lone surrogates. Raises InvalidRequest."""
     try:
         decoded = text.decode(errors="surrogatepass")
     except UnicodeDecodeError:

@@ -1,4 +1,4 @@
-"""Derives the entries of ordinary records without generators, which take most of the time of index_derivation.py.
+"""The fast path of index_derivation.py: derives the index entries of ordinary records without costly generators.
 
 An ordinary record is small, strict JSON. Its indexed fields are short scalars, and in each index one of them may be a
 short array of scalars. This module gives exactly the entries of the general path, or leaves the record to it (P15).
@@ -59,7 +59,7 @@ class DirectDeriver:
         self._has_columns = not filters and all(len(field.steps) == 1 for field in fields)
 
     def entries(self, value: bytes) -> list[tuple[str, bytes]] | None:
-        """As `Deriver.entries`. None if the record is not ordinary, which includes all that an index refuses."""
+        """Returns a record's entries. None if it is not ordinary, which includes every record that an index refuses."""
         if not self._indexes:
             return []
         if len(value) > RECORD_BYTES_MAX or value[:1] != b"{" or is_too_deep(value):
@@ -75,7 +75,7 @@ class DirectDeriver:
         return entries
 
     def columns(self, values: Sequence[bytes]) -> dict[str, list[bytes | None]] | None:
-        """`entries` for many records at a lower cost: by index, each record's entry, or None if it has none.
+        """Derives from many records at a lower cost: by index, each record's entry, or None if it has none.
 
         None unless all indexed fields are short top-level scalars, and no index is partial.
         """
@@ -123,7 +123,7 @@ class _DirectIndex:
         ]
 
     def add_entries(self, members: Sequence[Raw], entries: list[tuple[str, bytes]]) -> None:
-        """Raises _NotOrdinary, NotIndexable and InvalidRequest."""
+        """Appends a record's entries in this index. Raises _NotOrdinary, NotIndexable and InvalidRequest."""
         row: list[bytes | None] = []
         array = None
         for field, position, first, inner in self._fields:
@@ -150,7 +150,7 @@ class _DirectIndex:
                 entries.append((self._name, value))
 
     def column(self, records: Sequence[Sequence[Raw]]) -> tuple[str, list[bytes | None]]:
-        """The name, and the entry of each record. Equal texts are encoded once. Raises as `add_entries`."""
+        """Returns the index's name and each record's entry, encoding equal values once. Raises like `add_entries`."""
         by_field = []
         for field, position, first, _ in self._fields:
             members = [first.text_in(each) if each[position] is MISSING_MEMBER else each[position] for each in records]

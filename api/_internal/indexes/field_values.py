@@ -1,6 +1,7 @@
 """Follows the paths of an index through a record, and encodes the values at their ends.
 
-Only the members on a path are decoded. They are taken as they are written, so no number passes a float.
+Only the members on a path are decoded, and no number is rounded to a float. A *text* is the raw JSON of a value, and a
+*place* the position of a field in the index. A *row* has one value per field, and becomes one index entry.
 """
 
 import json
@@ -35,7 +36,7 @@ FIRST_ENTRIES_MAX = 128
 
 ELEMENT_WORK_BYTES = 128
 VALUE_WORK_BYTES = 1_024
-"""Work is counted in bytes that are parsed. An element of an array, and a value or entry, count as so many more."""
+"""The extra work (slicing.py), in parsed bytes, of an array element, and of a value or an entry."""
 
 SHORT_TEXT_BYTES = 64
 """The work of folding a caseless text is counted only above this size."""
@@ -73,7 +74,7 @@ class MemberReader:
 
 
 class Lookup(NamedTuple):
-    """One step of a path: where a `MemberReader` has its names, and the text that counts if the object has none."""
+    """Finds one step of a path: the positions of its names in a `MemberReader`, and the JSON if all are missing."""
 
     positions: tuple[int, ...]
     fallback: bytes
@@ -85,7 +86,7 @@ class Lookup(NamedTuple):
         return self.fallback
 
     def source_in(self, members: Sequence[Raw]) -> int:
-        """A default stands under the step's own name, so that equal defaults of two names are not one array."""
+        """The position of the member that is read. A default has the step's own, so equal defaults aren't one array."""
         return next((each for each in self.positions if members[each] is not MISSING_MEMBER), self.positions[0])
 
 
@@ -99,7 +100,7 @@ class IndexPaths:
         self.definition = definition
         fields = definition.fields
         self.readers = [outermost]
-        """For the objects at each depth."""
+        """The reader for the objects at each depth."""
         for depth in range(1, max(len(field.steps) for field in fields)):
             steps = [field.steps[depth] for field in fields if depth < len(field.steps)]
             self.readers.append(MemberReader(name for step in steps for name in step.member_names))
@@ -117,14 +118,14 @@ class IndexPaths:
         return Lookup(positions, b"{}" if any(each.default is not None for each in inner) else b"null")
 
     def array_positions(self, places: Iterable[int], depth: int) -> dict[int, int]:
-        """By their places, the elements that some fields name in an array to which `depth` names have led."""
+        """Maps each field whose step at `depth` is a number to that position in an array."""
         if self.definition.rules < POSITION_RULES:
             return {}
         steps = [(place, step) for place in places for step in self.definition.fields[place].steps[depth : depth + 1]]
         return {place: step.position for place, step in steps if step.position is not None}
 
     def single_row(self, members: Sequence[Raw]) -> Row | None:
-        """The most common case without a `PathWalk`: short values of an unmasked record, in no array."""
+        """Reads the row without a `PathWalk`. None unless the unmasked record has short values, and in no array."""
         row = []
         for place, lookups in enumerate(self.lookups):
             text = lookups[0].text_in(members)
@@ -189,7 +190,7 @@ class PathWalk:
         return rows
 
     def _rows_of_member(self, text: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
-        """An array stands for its elements. `depth` names of the paths have led to the text."""
+        """The rows of the value that `depth` names of the paths lead to. An array stands for its elements."""
         paths = self._paths
         rows: dict[Row, None] = {}
         encoded: set[bytes] = set()
@@ -224,7 +225,7 @@ class PathWalk:
         return list(rows) or [(None,) * len(places)]
 
     def _rows_by_position(self, array: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
-        """As in a filter, a number names an element of the array, and also a member of each of its objects."""
+        """The rows of an array under a numeric step. As in filters, it names an element and its objects' members."""
         paths = self._paths
         positions = paths.array_positions(places, depth)
         elements = list(map(bytes, self._elements_of(array, places)))
@@ -266,7 +267,7 @@ class PathWalk:
         return list(rows)
 
     def _row_at_end(self, text: bytes, places: tuple[int, ...], depth: int) -> Row:
-        """A longer path finds nothing in the value at which another one ends."""
+        """The row for a value at which a path ends. Fields with a longer path are null."""
         paths = self._paths
         if self._is_masked:
             text = unmasked(text)
@@ -275,7 +276,7 @@ class PathWalk:
         return tuple([paths.encoded(text, place) if depth == len(paths.lookups[place]) else None for place in places])
 
     def _combined(self, parts: Mapping[tuple[int, ...], list[Row]]) -> list[Row]:
-        """It stops beyond the limit. That refuses no record yet, whose first field may turn out to be null."""
+        """The product of the parts' rows, cut just beyond the limit. The first field may yet be null, so no error."""
         if len(parts) == 1:
             return next(iter(parts.values()))
         places = [place for group in parts for place in group]
@@ -300,7 +301,7 @@ class PathWalk:
 
 
 def _has_too_many_elements(array: bytes) -> bool:
-    """Skips the elements beyond the limit, which is much faster than decoding them."""
+    """Whether an array exceeds ELEMENTS_MAX. Further elements are skipped, which is much faster than decoding."""
     return array.count(b",") >= ELEMENTS_MAX and _first_elements_decoder().decode(array).beyond is not MISSING_MEMBER
 
 

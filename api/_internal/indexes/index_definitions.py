@@ -21,7 +21,7 @@ DEFINITIONS_MAX = 1_024
 FIRST_DEFINITIONS_MAX = 32
 """The indexes of a cluster: from LATEST_RULES_LEVEL on, and before it."""
 DEFINITION_BYTES = 512
-"""A definition counts as one index for each so many bytes, which bounds the catalog that every partition stores."""
+"""A definition counts as one index per this many bytes, which bounds the catalog that every partition stores."""
 DEFINITIONS_PER_KEY_MAX = 32
 FIELDS_MAX = 4
 NAME_BYTES_MAX = 128
@@ -32,12 +32,12 @@ FIRST_RULES = 1
 LATEST_RULES = 2
 """The versions of the rules of derivation. A definition keeps its version, or its stored entries would be wrong."""
 POSITION_RULES = 3
-"""As the latest rules, but a number in a path is also a position in an array. They need VALUES_LEVEL.
+"""The latest rules, except that a number in a path is also a position in an array. They need VALUES_LEVEL.
 
 Only an index with such a path gets them, so that all others need no rebuild, and version 0.3.0 can restore them.
 """
 SIGNED_RULES = 4
-"""As POSITION_RULES, but a field may begin with "-" for descending or "+" for ascending. They need DESCENDING_LEVEL.
+"""POSITION_RULES, plus a leading "-" for a descending field or "+" for an ascending one. They need DESCENDING_LEVEL.
 
 Under earlier rules the sign is part of the field's name. Only an index with a descending field gets these rules.
 """
@@ -62,11 +62,11 @@ class IndexDefinition:
     descending: frozenset[int] = frozenset()
     """The positions of the descending fields."""
     places: int = field(init=False, compare=False, repr=False)
-    """As how many of the DEFINITIONS_MAX the index counts."""
+    """How much the index counts towards DEFINITIONS_MAX."""
 
     @property
     def filter_text(self) -> str:
-        """Empty unless the index is partial."""
+        """The canonical JSON of the filter. Empty unless the index is partial."""
         return "" if self.filter is None else self.filter.text
 
     @property
@@ -199,7 +199,7 @@ def notation_of(texts: Sequence[str]) -> int:
 
 
 def with_resolved_zone(text: str) -> str:
-    """A field as a client sends it."""
+    """Adds the transitions of its named time zone to a field, as a client does before sending it."""
     if ":zone=" not in text:
         return text
     sign = text[0] if notation_of([text]) == SIGNED_RULES else ""
@@ -225,17 +225,17 @@ def level_of_rules(rules: int) -> int:
 
 
 def index_filter(text: str) -> "Filter | None":
-    """None for an empty text or filter. Raises InvalidRequest."""
+    """Parses the filter of a partial index. None for an empty string or filter. Raises InvalidRequest."""
     if not text:
         return None
-    from ..filters.parsing import parse_filter  # a program without filters starts faster
+    from ..filters.parsing import parse_filter  # an application without filters starts faster
 
     parsed = parse_filter(text)
     return None if parsed.is_empty else parsed
 
 
 def crowded_prefix(prefixes: Iterable[tuple[bytes, str]], within: bytes = b"") -> bytes | None:
-    """A prefix of keys `within` another on which too many indexes would be. `prefixes` has that of each, by name.
+    """Finds a prefix `within` another whose keys have too many indexes. `prefixes` has each index's prefix and name.
 
     An index and its successor count once.
     """

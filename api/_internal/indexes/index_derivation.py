@@ -31,7 +31,7 @@ RECORD_ENTRIES_MAX = 5_120
 RECORD_ENTRIES_BYTES_MAX = 768 * KIB
 """The entries of one record in all indexes. Under the first rules, not even 32 indexes and 8 successors exceed them."""
 FEW_ENTRIES = 512
-"""So many are within both limits, whatever their sizes."""
+"""This many entries are within both limits, whatever their sizes."""
 
 
 class Deriver:
@@ -50,7 +50,7 @@ class Deriver:
         return finished(self.entries_sliced(key, value))
 
     def entries_sliced(self, key: bytes, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
-        """As `entries`. With the most indexes, fields and elements, one record takes about a second."""
+        """`entries` with pauses. With the most indexes, fields and elements, one record takes about a second."""
         return self.on_key(key).entries_sliced(value)
 
     def on_key(self, key: bytes) -> "ValueDeriver":
@@ -76,7 +76,7 @@ class ValueDeriver:
         self._indexes = [IndexPaths(each, self._outermost) for each in definitions]
         self._filters = list({each.filter: None for each in definitions if each.filter is not None})
         self.direct = DirectDeriver(outermost=self._outermost, indexes=self._indexes, filters=self._filters)
-        """Callers that derive many records try this first."""
+        """The fast path, which callers with many records try first."""
 
     def entries_sliced(self, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
         indexes = self._indexes
@@ -110,7 +110,7 @@ class ValueDeriver:
         return [paths for paths in self._indexes if paths.definition.filter_text in matched]
 
     def _strict_members(self, indexes: Sequence[IndexPaths], value: bytes) -> Sequence[Raw] | None:
-        """None unless the value is strict JSON."""
+        """Decodes the record's indexed members. None unless the value is strict JSON."""
         if not value[:1].isascii():  # a byte order mark: the first rules ignore the value, however deep it is
             return None
         if len(value) > DEPTH_MAX and is_too_deep(value):
@@ -121,7 +121,7 @@ class ValueDeriver:
             return None
 
     def _entries_of_lax_json(self, covering: Sequence[IndexPaths], value: bytes) -> Sliced[list[tuple[str, bytes]]]:
-        """Under the first rules such a value has no entries, and is not refused."""
+        """Derives from JSON with NaN and the like. Under the first rules it has no entries, and is not refused."""
         indexes = [each for each in covering if each.definition.rules > FIRST_RULES]
         if not indexes:
             return []
@@ -143,7 +143,7 @@ class ValueDeriver:
 
 @lru_cache(maxsize=2 * DEFINITIONS_MAX)
 def _value_deriver_of(*definitions: IndexDefinition) -> ValueDeriver:
-    """It outlives a change of other indexes, because creating one takes as long as deriving from dozens of records."""
+    """A cached deriver, which outlives changes of other indexes. Creating one costs as much as dozens of records."""
     return ValueDeriver(definitions)
 
 

@@ -1,4 +1,4 @@
-"""A field of a declared index, and the text in which all fronts, the catalog and backups have it.
+"""A field of a declared index, and its notation, such as "total:number", in all interfaces, the catalog and backups.
 
 See docs/guide/indexes.md. Functions raise InvalidRequest.
 """
@@ -34,7 +34,7 @@ _ZONE = re.compile(r"(?:[^:]|:(?=[0-9]{2}))*")
 
 @dataclass(frozen=True, slots=True)
 class PathStep:
-    """One name of a path, with its escapes. Without it and all `earlier` names, the JSON `default` counts."""
+    """One name of a path, with its escapes. If a record lacks it and all `earlier` names, the JSON `default` counts."""
 
     name: str
     earlier: tuple[str, ...] = ()
@@ -47,7 +47,7 @@ class PathStep:
 
     @property
     def position(self) -> int | None:
-        """The element that it names in an array. Only a member of an object can have had another name."""
+        """The array position that the step names, if any. A step with earlier names can only be an object's member."""
         return None if self.earlier else position_of(self.name)
 
 
@@ -115,7 +115,7 @@ class IndexField:
 
     @property
     def is_caseless(self) -> bool:
-        """Whether texts are folded. Numbers and booleans are indexed as in any other field."""
+        """Whether strings are folded. Numbers and booleans are indexed as in any other field."""
         return self.conversion is Conversion.CASELESS
 
     @property
@@ -125,7 +125,7 @@ class IndexField:
 
     @property
     def has_positions(self) -> bool:
-        """The first name is none, because a record is an object."""
+        """Whether a step may be an array position. The first can't, because a record is an object."""
         return any(step.position is not None for step in self.steps[1:])
 
     @property
@@ -141,7 +141,7 @@ class IndexField:
         return self.has_substitutes or self.is_caseless or self.zone is not None or "\\" in self.path
 
     def check_notation(self) -> None:
-        """For a new index. Version 0.2.0 has accepted such paths, so stored definitions may have them."""
+        """Refuses a JSONPath or jq path in a new index. Stored definitions may have one: 0.2.0 accepted them."""
         if problem := why_other_notation(self.path):
             raise invalid_definition(problem)
 

@@ -1,9 +1,9 @@
 """Encodes index values, so that the order of the bytes is the order of the values. See docs/internals/formats.md.
 
 An index value is a sequence of bytes. Bytes are stored unchanged, and str as UTF-8. Each other type has a tag: a first
-byte that UTF-8 never contains. So a typed value is never equal to a text, and texts sort before all typed values.
+byte that UTF-8 never contains. So a typed value is never equal to a string, and strings sort before all typed values.
 
-Bytes are neither escaped nor checked for tags, because they may be an encoded value: a program can pass the values of
+Bytes are neither escaped nor checked for tags, because they may be an encoded value: a caller can pass the values of
 `Record.indexes` and `Match.index_value` to any method. Only an index that contains both typed values and binary data,
 such as hashes, can confuse the two.
 
@@ -26,7 +26,7 @@ from ...errors import InvalidRequest, Reason
 from ..arguments import Text, python_scalar, to_bytes, wrong_type
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
-"""It can also be a bool, which is an int, or a datetime, which is a date."""
+"""A value in an index. This includes bool, which is an int, and datetime, which is a date."""
 
 CompoundValue: TypeAlias = tuple[IndexValue | None, ...]
 """The fields of a compound index. None stands for a field that is null or missing, and sorts before all values."""
@@ -47,7 +47,7 @@ class IndexValueType(IntEnum):
 
 
 TYPED_START = b"\xf8"
-"""Sorts after every text and before every typed value."""
+"""Sorts after every string and before every typed value."""
 
 COMPOUND = b"\xfd"
 """The tag of a tuple."""
@@ -109,7 +109,7 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
 
 
 def encode_plain_number(text: bytes) -> bytes | None:
-    """As `encode_index_value(Decimal(text))`, but faster. None unless the text is short and has no sign or exponent.
+    """A faster `encode_index_value(Decimal(text))`. None unless the number is short, without sign or exponent.
 
     >>> encode_plain_number(b"19.990").hex(" "), encode_plain_number(b"1e3")
     ('f9 c0 02 19 99', None)
@@ -270,7 +270,7 @@ def decode_index_value(encoded: bytes) -> IndexValue | CompoundValue:
 
 
 def decode_field(encoded: bytes) -> IndexValue:
-    """Like `decode_index_value`, for a value that is not compound."""
+    """Decodes an index value that is not compound."""
     if encoded < TYPED_START:
         try:
             return encoded.decode()
@@ -289,7 +289,7 @@ def _tag_of(value: IndexValue | None, encoded: bytes) -> int:
 
 
 def _decode_typed(tag: int, content: bytes) -> IndexValue:
-    """May return any value, or raise ValueError or OverflowError, if the content is not what this module encodes."""
+    """Decodes what follows a tag. Malformed content may give any value, or raise ValueError or OverflowError."""
     match IndexValueType(tag):
         case IndexValueType.BOOL:
             return content == b"\x01"

@@ -1,4 +1,4 @@
-"""Finds the indexes on a key among all of a cluster, so that a write pays nothing for the others."""
+"""Finds the indexes whose prefix a key has, so that a write pays nothing for the cluster's other indexes."""
 
 from bisect import bisect_right
 from collections.abc import Iterable
@@ -8,7 +8,7 @@ Item = TypeVar("Item")
 
 
 class PrefixTable(Generic[Item]):
-    """Items, each of which is on the keys that begin with its prefix.
+    """A table of items by key prefix. An item is *on* every key that begins with its prefix.
 
     >>> table = PrefixTable([(b"a/", 1), (b"", 2), (b"a/b", 3), (b"c", 4)])
     >>> table.on_key(b"a/c"), table.longest(b"a/c"), table.longest(b"d")
@@ -48,7 +48,7 @@ class PrefixTable(Generic[Item]):
         return not begins_between and last.startswith(self.longest(first))
 
     def on_key(self, key: bytes) -> list[Item]:
-        """In the order in which the items were given."""
+        """The items whose prefix the key has, in the order in which they were given."""
         prefix = self.longest(key)
         found = [*self._numbered[prefix]]
         while prefix:

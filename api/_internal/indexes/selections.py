@@ -1,4 +1,4 @@
-"""What clients and gateways both need to know about requests for indexes and their queries."""
+"""Inspects and rewrites index requests, for clients and gateways. A query's *match* says which values it selects."""
 
 from copy import copy
 
@@ -33,7 +33,7 @@ def exclude_start(query: kv_pb2.GetByIndexRequest) -> None:
 
 
 def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
-    """Whether the match has all values or all texts, as it does when its bounds are missing or empty."""
+    """Whether the match has all values or all strings, as it does when its bounds are missing or empty."""
     fields = (query.filtered if query.HasField("filtered") else query.select).fields
     if query.WhichOneof("match") in ("select", "filtered") and not fields:
         return True
@@ -46,14 +46,14 @@ def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
 
 
 def check_whole_index(query: kv_pb2.GetByIndexRequest, whole_index: bool) -> None:
-    """A delete must say that it means all: an empty selection often comes from a variable that was not set."""
+    """Raises InvalidRequest unless a delete says whether it means all. An empty match is often an unset variable."""
     if selects_whole_index(query) != whole_index:
         message = "give either a value, a prefix or a range that is not empty, or whole_index"
         raise InvalidRequest(Reason.QUERY_INVALID, message)
 
 
 def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | queries_pb2.QueryRequest) -> bool:
-    """Whether the page can be merged from the shares of all leaders. Of a count only the first page can."""
+    """Whether a client can merge the page from all leaders' partial results. For a count, only the first page."""
     if request.consistency == kv_pb2.CONSISTENCY_STALE:
         return False
     if request.count_only and request.page_token:

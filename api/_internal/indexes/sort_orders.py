@@ -28,7 +28,7 @@ _SQL_DIRECTION = re.compile(r"(.*[^ ]) ++(asc|desc)", re.IGNORECASE)
 
 
 def order_fields(order_by: object) -> list[str]:
-    """Raises TypeError and InvalidRequest.
+    """Converts any accepted form of `order_by` to a list of fields. Raises TypeError and InvalidRequest.
 
     >>> order_fields([("points", -1), "last, first"])
     ['-points', 'last, first']
@@ -48,7 +48,7 @@ def order_fields(order_by: object) -> list[str]:
 
 
 def split_order(text: str) -> list[str]:
-    """For a URL or a form, which has no lists: reads comma-separated fields."""
+    """Splits comma-separated fields, for a URL or a form, which has no lists."""
     return split_field_list(text, FIELDS_MAX)
 
 

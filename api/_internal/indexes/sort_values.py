@@ -1,4 +1,4 @@
-"""Gives a record its place in an order that no index has. See docs/internals/query-execution.md.
+"""Computes the sort key of a record for an order that no index has. See docs/internals/query-execution.md.
 
 The fields are read and encoded by the code that derives index entries, so both orders agree (P19).
 """
@@ -27,7 +27,7 @@ class _SortPaths(IndexPaths):
 
 
 class SortValues:
-    """The values by which one order sorts. The fields at the `inverted` places run against the first one."""
+    """Computes the sort keys of one order. The fields at the `inverted` positions run against the first field."""
 
     def __init__(self, fields: tuple[IndexField, ...], inverted: frozenset[int]) -> None:
         self._outermost = MemberReader(name for field in fields for name in field.steps[0].member_names)
@@ -36,7 +36,7 @@ class SortValues:
         self._places = range(len(fields))
 
     def of(self, value: bytes, *, descending: bool, selected: Callable[[list[Row]], list[Row]] = list) -> Sliced[bytes]:
-        """Of several values, it takes the first among the `selected` ones. Raises NotIndexable where an index would.
+        """A record's sort key. Of several, the first `selected` one counts. Raises NotIndexable as an index would.
 
         >>> from ringhold.api._internal.slicing import finished
         >>> values = SortValues((IndexField.parse("a"), IndexField.parse("b")), frozenset({1}))
@@ -53,7 +53,7 @@ class SortValues:
         return (max if descending else min)(map(self._encoded, selected(rows) or rows))
 
     def _rows(self, value: bytes) -> Sliced[list[Row]]:
-        """As to a filter, a value that is no JSON object has no fields."""
+        """The record's combinations of field values. As in a filter, a value that is no JSON object has no fields."""
         yield len(value) + VALUE_WORK_BYTES
         nulls: list[Row] = [(None,) * len(self._places)]
         if not begins_like_object(value) or (len(value) > DEPTH_MAX and is_too_deep(value)):
@@ -78,7 +78,7 @@ class SortValues:
 
 
 def sort_value_of(fields: Sequence[bytes | None], inverted: frozenset[int]) -> bytes:
-    """No encoded field is the beginning of another, so inverting its bytes reverses its order."""
+    """Joins encoded fields into a sort key. No field is a prefix of another, so inverting one reverses its order."""
     if not inverted:
         return join_fields(fields)
     parts = [join_fields([field])[len(COMPOUND) :] for field in fields]
@@ -87,5 +87,5 @@ def sort_value_of(fields: Sequence[bytes | None], inverted: frozenset[int]) -> b
 
 @lru_cache(maxsize=ORDERS_CACHED_MAX)
 def sort_values(fields: tuple[IndexField, ...], inverted: frozenset[int]) -> SortValues:
-    """Shared, because creating one takes as long as reading dozens of records."""
+    """A cached `SortValues`, because creating one takes as long as reading dozens of records."""
     return SortValues(fields, inverted)

@@ -1,4 +1,4 @@
-"""The zone of times without an offset, and of days.
+"""Time zones, in which indexes and filters read dates, and times without an offset.
 
 The meaning of a name such as Europe/Berlin is in a database that differs between machines and changes with updates, so
 two nodes could derive different entries (P15). Whoever reads a name first therefore resolves it, and passes on only
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 
 TRANSITIONS_BYTES_MAX = 3_584
-"""They do not count for the size of a field, or of an index's filter. Those of Gaza, the longest, take about 2,500."""
+"""The size of a zone's transitions, which size limits of fields and index filters exclude. Gaza's take 2,500."""
 
 ZONES_CACHED_MAX = 128
 NAMES_CACHED_MAX = 1_024
-"""More than there are, so that a node reads no file twice."""
+"""More names than the database has, so that a node reads no file twice."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SECOND = timedelta(seconds=1)
@@ -36,13 +36,13 @@ _CHANGE = r",M([1-9]|1[0-2])\.([1-5])\.([0-6])(?:/(-?[0-9]{1,2}(?::[0-5][0-9])?)
 _RULE = re.compile(f"{_NAME}{_WEST}{_NAME}{_WEST}?{_CHANGE}{_CHANGE}")
 _CONSTANT_RULE = re.compile(f"({_NAME}){_WEST}")
 _PLACE = r"[A-Z][-+\w]{0,19}(?:/[A-Z][-+\w]{0,19}){0,2}"
-"""The capitals keep out `localtime` and `right/`, and no dot leads out of the database."""
+"""The name of a zone. The capitals keep out `localtime` and `right/`, and no dot leads out of the database."""
 _NAMED = re.compile(rf"({_PLACE})(?:~([0-9a-f]{{8}}))?", re.ASCII)
 _RESOLVED = re.compile(rf"({_PLACE})~([-\w]{{9,{TRANSITIONS_BYTES_MAX}}})", re.ASCII)
 
 
 class ClockChange(NamedTuple):
-    """It is on the `week`-th `weekday` of a month. Week 5 is the last, and weekday 0 is Sunday."""
+    """A yearly change of the clocks on the `week`-th `weekday` of a month. Week 5 is the last, weekday 0 Sunday."""
 
     month: int
     week: int
@@ -59,7 +59,7 @@ class ClockChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TimeZone:
-    """An `offset` east of UTC. Between the two `changes` of each year, clocks are ahead of it by `saving`.
+    """A time zone: an `offset` east of UTC, plus `saving` between the two `changes` of each year.
 
     A zone with a name has a `history`, and this rule holds only after it.
     """
@@ -72,7 +72,7 @@ class TimeZone:
 
     @staticmethod
     def parse(text: str) -> "TimeZone":
-        """Raises ValueError."""
+        """Parses UTC, an offset, a rule, or a name with or without its transitions. Raises ValueError."""
         if text == "UTC":
             return TimeZone(text)
         if _OFFSET.fullmatch(text):
@@ -90,7 +90,7 @@ class TimeZone:
 
     @property
     def short_text(self) -> str:
-        """With a digest in place of the transitions."""
+        """The zone's `text` with a digest in place of the transitions."""
         return f"{self.text.partition('~')[0]}~{self.history.digest}" if self.history else self.text
 
     @property
@@ -99,14 +99,14 @@ class TimeZone:
 
     @property
     def shift_max(self) -> timedelta:
-        """No two offsets of the zone are further apart."""
+        """The largest difference between two offsets of the zone."""
         offsets = [self.offset, self.offset + self.saving]
         if self.history:
             offsets += [min(self.history.offsets_s) * _SECOND, max(self.history.offsets_s) * _SECOND]
         return max(offsets) - min(offsets)
 
     def offset_at(self, moment: datetime) -> timedelta:
-        """Raises OverflowError near the years 1 and 9999."""
+        """The zone's offset at a moment. Raises OverflowError near the years 1 and 9999."""
         if self.history and (offset_s := self.history.offset_at((moment - _EPOCH) // _SECOND)) is not None:
             return offset_s * _SECOND
         if not self.changes:
@@ -122,7 +122,7 @@ class TimeZone:
         return start, end - self.saving
 
     def localized(self, naive: datetime) -> datetime:
-        """A time that occurs twice or never has the offset before the change, as in Python (PEP 495).
+        """Adds the offset to a local time. One that occurs twice or never gets that before the change (PEP 495).
 
         >>> TimeZone.parse("CET-1CEST,M3.5.0,M10.5.0/3").localized(datetime(2026, 7, 1)).isoformat()
         '2026-07-01T00:00:00+02:00'
@@ -144,7 +144,7 @@ class TimeZone:
 
 
 def are_alike(zone: TimeZone | None, other: TimeZone | None) -> bool:
-    """Whether an index with one zone serves a program that names the other, perhaps from another database."""
+    """Whether an index with one zone serves a client that names the other, perhaps from another database."""
     return (zone and by_name(zone.text)) == (other and by_name(other.text))
 
 
@@ -185,7 +185,7 @@ def _with_zones_as(text: str, spell: Callable[[TimeZone], str]) -> str:
 
 
 def _of_rule(text: str) -> TimeZone | None:
-    """None if it is no rule. One without changes becomes an offset, which nodes of all releases read."""
+    """Parses a TZ rule, or returns None. One without changes becomes an offset, which nodes of all releases read."""
     if rule := _CONSTANT_RULE.fullmatch(text):
         if not (offset := -_duration(rule[2])):
             return TimeZone("UTC")
@@ -211,7 +211,7 @@ def _rule_after(history: "ZoneHistory") -> TimeZone:
 
 @lru_cache(maxsize=ZONES_CACHED_MAX)
 def _with_transitions(name: str, transitions: str) -> TimeZone:
-    from .zone_histories import ZoneHistory  # a program without names of zones starts faster
+    from .zone_histories import ZoneHistory  # an application without names of zones starts faster
 
     history = ZoneHistory.decode(transitions)
     return replace(_rule_after(history), text=f"{name}~{transitions}", history=history)
@@ -230,7 +230,7 @@ def _resolved(name: str) -> TimeZone:
 
 
 def _shortest(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
-    """The same for all files of a zone, whether they list the changes of its rule until 2037 or not at all.
+    """Trims a history to be the same whether or not the zone's file lists the changes of its rule until 2037.
 
     It ends with the first few of these changes, so that the rule is never asked about the time at which it began.
     """
@@ -247,7 +247,7 @@ def _shortest(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
 
 @lru_cache(maxsize=NAMES_CACHED_MAX)
 def _next_change(rule: TimeZone, after_s: int) -> tuple[int, int]:
-    """Its moment and the offset after it, in seconds."""
+    """The moment of a rule's next change and the offset after it, in seconds."""
     after = _EPOCH + after_s * _SECOND
     moment = min(each for year in (after.year, after.year + 1) for each in rule.changes_in(year) if each > after)
     return (moment - _EPOCH) // _SECOND, rule.offset_at(moment) // _SECOND

@@ -1,4 +1,4 @@
-"""The transitions of a zone with a name: as this machine's database has them, and as a text that travels.
+"""The transitions of a named time zone: read from this machine's database, and encoded as text for other machines.
 
 The text is base64url of MessagePack: [rule, offsets, steps, places]. A step is the seconds since the previous
 transition, or since 1970. `places` has a byte for each: the place in `offsets` of the offset after it. The first offset
@@ -31,7 +31,7 @@ _TYPE = struct.Struct(">lxx")
 
 @dataclass(frozen=True)
 class ZoneHistory:
-    """Clocks change at `moments_s` since 1970. `offsets_s` has the offset before each, and that after the last.
+    """A zone's changes at `moments_s` since 1970. `offsets_s` has the offset before each, and after the last.
 
     From the last on, `rule` holds, which has the form of the variable TZ.
     """
@@ -42,7 +42,7 @@ class ZoneHistory:
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        """Raises ValueError."""
+        """The inverse of `encode`. Raises ValueError."""
         try:
             packed = urlsafe_b64decode(text + "==")
             rule, offsets, steps, places = msgspec.msgpack.decode(packed, type=tuple[str, list[int], list[int], bytes])
@@ -62,16 +62,16 @@ class ZoneHistory:
 
     @cached_property
     def digest(self) -> str:
-        """Of the time since 1970. Databases of one release differ before that, by the options of their build."""
+        """A hash of the history since 1970. Before that, builds of one release of the database differ."""
         first = bisect_left(self.moments_s, 0)
         return xxh32_hexdigest(msgspec.msgpack.encode([self.rule, self.moments_s[first:], self.offsets_s[first:]]))
 
     def offset_at(self, moment_s: int) -> int | None:
-        """None if the rule decides."""
+        """The offset at a moment. None if the rule decides."""
         return self._offset_after(bisect_right(self.moments_s, moment_s))
 
     def offset_of_local(self, local_s: int) -> int | None:
-        """For what a clock shows. A time that occurs twice or never has the offset before the change."""
+        """The offset of a local time, or None. One that occurs twice or never has the offset before the change."""
         return self._offset_after(bisect_right(self._local_moments_s, local_s))
 
     def _offset_after(self, transitions: int) -> int | None:

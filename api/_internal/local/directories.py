@@ -44,7 +44,7 @@ from .locks import (
 from .suggestions import with_directory
 
 DATA_LOCK_FILE = "node.lock"
-"""Every kind of node locks it."""
+"""The file that every kind of node locks."""
 LOG_LINES_SHOWN = 20
 PROBE_BYTES = 64 * 1024
 """More than a file system stores without a free block."""
@@ -91,18 +91,18 @@ def check_no_remote_node(directory: Path, gate: Gate) -> None:
 
 
 def modified_ns(path: Path) -> int:
-    """Opens the file, which makes a network file system refresh its cached times."""
+    """The time of a file's last change. Opening the file makes a network file system refresh its cached times."""
     with closing(LockFile(path)) as file:
         return os.fstat(file.descriptor).st_mtime_ns
 
 
 def is_from_other_boot(report: dict[str, Any]) -> bool:
-    """False if either ID is unknown. Nodes of release 0.6.0 report none."""
+    """Whether a node's report has another boot ID. False if either is unknown: nodes of 0.6.0 report none."""
     return len({report.get("boot", ""), boot_id()} - {""}) > 1
 
 
 def launch_node(directory: Path, gate: Gate, arguments: list[str]) -> None:
-    """Returns when the node has locked its file, long before it serves. Raises DirectoryError and OSError."""
+    """Starts a node, and returns when it has locked its file, before it serves. Raises DirectoryError and OSError."""
     if not (directory / TOKEN_FILE).exists():  # a leftover token shows a crash, whose log is worth keeping
         if is_locked(directory / DATA_LOCK_FILE):
             raise DirectoryError("it is in use by a server: stop that, or connect to it with Client()")
@@ -252,7 +252,7 @@ class OpenDirectory:
             os.close(clients.descriptor)
 
     def disown(self) -> None:
-        """In a forked process, which takes a lock of its own if it ever uses a client."""
+        """Drops the inherited lock in a forked process, which takes its own if it ever uses a client."""
         self.mutex = threading.RLock()
         for lease in self.leases:
             lease.node = None
@@ -294,7 +294,7 @@ class DirectoryLease:
             on_failure.pop_all()
 
     def needs_renewal(self) -> bool:
-        """Ask before each call, because the port of a node that has ended may belong to another program."""
+        """Whether the node has ended. Ask before each call, because another application may then have its port."""
         node = self.node
         return node is None or not node.is_running()
 
@@ -319,7 +319,7 @@ class DirectoryLease:
         self.node = node  # last, because it lets the calls of other threads proceed
 
     def release(self) -> None:
-        """Blocks until the node has stopped, unless other clients or `keep_alive` keep it running."""
+        """Ends the lease, and waits for the node to stop unless other clients or `keep_alive` keep it running."""
         directory = self._directory
         with directory.mutex:
             self.has_ended = True
@@ -335,7 +335,7 @@ class DirectoryLease:
 
     @staticmethod
     async def in_thread(method: Callable[..., None], *arguments: Any) -> None:
-        """Like `asyncio.to_thread`, but also works in an `atexit` function, where executors refuse work."""
+        """Runs a method like `asyncio.to_thread`, but also in an `atexit` function, where executors refuse work."""
         if threading.main_thread().is_alive():
             await asyncio.to_thread(method, *arguments)
         else:
@@ -362,7 +362,7 @@ def mount_point_of(path: Path) -> Path:
 
 
 def has_data(path: Path) -> bool:
-    """False if the directory is missing or empty. Raises DirectoryError rather than mix data with unrelated files."""
+    """Whether the directory holds a database. Raises DirectoryError rather than mix data with unrelated files."""
     names = set(os.listdir(path)) if path.exists() else set()
     if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {IDENTITY_FILE, ENGINE_FOLDER}:
         return True

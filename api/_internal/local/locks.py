@@ -58,7 +58,7 @@ class LockFile:
         unlock_file(self.descriptor)
 
     def is_at(self, path: Path) -> bool:
-        """False once the file has been deleted, moved or replaced."""
+        """Whether `path` still names this file, which it doesn't after a deletion, a move or a replacement."""
         try:
             return os.path.samestat(os.fstat(self.descriptor), path.stat())
         except (FileNotFoundError, NotADirectoryError):
@@ -122,7 +122,7 @@ def is_locked(path: Path) -> bool:
 
 @contextmanager
 def locked_gate(directory: Path, deadline: float, flags: int = 0) -> Iterator[Gate]:
-    """Raises TimeoutError at the `deadline`, which is a time of `now_s`."""
+    """Holds the directory's gate. Raises TimeoutError at the `deadline`, which is a time of `now_s`."""
     with closing(Gate(directory, flags)) as gate:
         while not gate.try_exclusive():
             pause(deadline, f"another process does not release {GATE_FILE}")
@@ -155,7 +155,7 @@ def wait_for_unused_node(directory: Path, *, keep_alive_s: float | None = None) 
 
 
 def boot_id() -> str:
-    """Differs between running machines, but not between the containers of one. Empty if it is unknown.
+    """An ID that differs between running machines, but not between the containers of one. Empty if unknown.
 
     A host name would not do: containers have their own, and that of a laptop can change with its network.
     """
@@ -168,7 +168,7 @@ def boot_id() -> str:
 
 
 def network_namespace() -> str:
-    """Differs between containers that can't reach each other's loopback address. Empty if it is unknown."""
+    """An ID that differs between containers that can't reach each other's loopback address. Empty if unknown."""
     try:
         return os.readlink("/proc/self/ns/net")
     except OSError:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def lease_directory(
     given: str | os.PathLike[str], *, keep_alive: Duration | None = None, create: bool = True, upgrade: bool = True
 ) -> "DirectoryLease":
-    """Returns when the directory's node serves. Raises RuntimeError.
+    """Opens a local directory for one client, and returns when its node serves. Raises RuntimeError.
 
     With `upgrade`, a node that this lease starts raises the directory to its own feature level.
     """

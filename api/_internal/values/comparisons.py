@@ -19,11 +19,11 @@ from .paths import MISSING
 
 ValueTest: TypeAlias = Callable[[Any], bool]
 Reading: TypeAlias = Callable[[Any], Any]
-"""Gives a value in the type of some operand, or None if it has no such form."""
+"""Converts a stored value to the type of an operand, or returns None if it has no such form."""
 
 
 class Operator(StrEnum):
-    """It has the field on its left, and the operand on its right."""
+    """A comparison operator, with the field on its left and the operand on its right."""
 
     EQUAL = "$eq"
     LESS = "$lt"
@@ -36,7 +36,7 @@ class Operator(StrEnum):
 class Operand:
     """What a field is compared with.
 
-    Without a `conversion`, `value` is None, a bool, a number, a text, a tuple of operands for an array, or a frozenset
+    Without a `conversion`, `value` is None, a bool, a number, a str, a tuple of operands for an array, or a frozenset
     of names with operands for an object. With one, the text of a field is converted before it is compared with `value`,
     and a time without an offset is in `zone`.
     """
@@ -121,7 +121,7 @@ def equality_test(operands: Iterable[Operand]) -> ValueTest:
 
 
 def kind_of(operand: Operand) -> object:
-    """A value is read once for all operands of one kind, unless they are composite."""
+    """The key that groups scalar operands, so that a value is converted only once for each group."""
     return type(operand.value), operand.conversion, operand.zone
 
 
@@ -153,7 +153,7 @@ def _is_same_array(tests: list[ValueTest], value: Any) -> bool:
 
 
 def _is_same_object(tests: dict[str, ValueTest], value: Any) -> bool:
-    """Unlike in MongoDB the order of members does not count: JSON gives it no meaning, and a patch may change it."""
+    """Compares objects. Unlike in MongoDB, member order is ignored: JSON gives it no meaning, and patches change it."""
     if type(value) is not dict or value.keys() != tests.keys():
         return False
     return all(test(value[name]) for name, test in tests.items())
@@ -177,7 +177,7 @@ def reading_of(operand: Operand) -> Reading:
 
 
 def identity_for(operand: Operand, value: Any) -> Hashable:
-    """The same for all values that equal one operand of this kind. None for a value that equals none.
+    """A hash key that all values equal to one operand of this kind share. None for a value that can equal none.
 
     Numbers and UUIDs become bytes, because a client could choose some that all have the same hash.
     """
@@ -188,7 +188,7 @@ def identity_for(operand: Operand, value: Any) -> Hashable:
 
 
 def number_identity(text: bytes) -> bytes:
-    """The same for all spellings of a number.
+    """A canonical form that all spellings of a number share.
 
     >>> {number_identity(each) for each in (b"100", b"1e2", b"100.00", b"0.1E+3")}, number_identity(b"-0.0")
     ({b'1e3'}, b'0')
@@ -205,7 +205,7 @@ def number_identity(text: bytes) -> bytes:
 
 
 def converted(conversion: Conversion, zone: TimeZone | None, value: Any) -> Any:
-    """What an index with this conversion makes of a text. None for what it would refuse, and for any other type."""
+    """What an index with this conversion makes of a string. None for what it would refuse, and for any other type."""
     if type(value) is not str:
         return None
     try:
@@ -223,7 +223,7 @@ def _as_text(value: Any) -> str | None:
 
 
 def as_caseless(value: Any) -> str | None:
-    """Of a text that is longer than any operand, the beginning decides each comparison."""
+    """Folds a string's case. It is cut just beyond the longest operand, which changes no comparison."""
     return folded(value[: CASELESS_CHARACTERS_MAX + 1]) if type(value) is str else None
 
 
@@ -237,7 +237,7 @@ def as_number_or_its_text(value: Any) -> Decimal | int | None:
 
 
 def _as_datetime(zone: TimeZone | None, value: Any) -> datetime | None:
-    """A day stands for its midnight."""
+    """Reads a value as a datetime. A date stands for its midnight."""
     if type(value) is str and len(value) == _DAY_CHARACTERS:
         day = converted(Conversion.DATE, None, value)
         return None if day is None else start_of_day(day, zone)
@@ -246,7 +246,7 @@ def _as_datetime(zone: TimeZone | None, value: Any) -> datetime | None:
 
 
 def _as_day(zone: TimeZone, value: Any) -> date | None:
-    """A time stands for the day that it is on in the zone."""
+    """Reads a value as a date. A datetime stands for its day in the zone."""
     if type(value) is str and len(value) == _DAY_CHARACTERS:
         day: date | None = converted(Conversion.DATE, None, value)
         return day

@@ -78,7 +78,7 @@ def member_named(written: str, present: Container[str]) -> str:
 
 
 def next_member(path: str, present: Container[str]) -> tuple[str, str]:
-    r"""The `member_named` first in the path of a patch, and the rest of the path.
+    r"""Splits a patch's path into the member that it names first (see `member_named`), and the rest.
 
     A name can also end in a backslash, so the object decides about that before a dot too.
 
@@ -98,7 +98,7 @@ def next_member(path: str, present: Container[str]) -> tuple[str, str]:
 
 
 def has_escaped_dot(path: str) -> bool:
-    """A leader of version 0.3.0 ends a name at such a dot too."""
+    """Whether a path has an escaped dot, at which a leader of version 0.3.0 would end the name."""
     return "\\." in path
 
 
@@ -114,7 +114,7 @@ def escaped_name(name: str) -> str:
 
 
 def why_no_path(path: str) -> str:
-    """Empty if queries and indexes can read a path. Their decoders refuse some names, and a colon begins an option."""
+    """Why queries and indexes can't read a path, or empty. Decoders refuse some names, and a colon begins an option."""
     too_long = f"a path has at most {PATH_NAMES_MAX} names and {PATH_BYTES_MAX} bytes"
     if len(path.encode(errors="replace")) > PATH_BYTES_MAX:
         return too_long
@@ -127,7 +127,7 @@ def why_no_path(path: str) -> str:
 
 
 def why_other_notation(path: str) -> str:
-    """Empty unless a path looks like one of JSONPath or jq."""
+    """The error message for a path that looks like JSONPath or jq. Otherwise empty."""
     if not any(map(_OTHER_NOTATION.search, written_names(path))):
         return ""
     return (

@@ -28,7 +28,7 @@ RIGHT_NUMBERS: Mapping[Right, Any] = {right: number for number, right in RIGHT_N
 
 
 def operation_of(message: auth_pb2.AccessOperation) -> AccessOperation:
-    """Raises InvalidAccessRules if the message is invalid, or of a newer version."""
+    """Converts a message to an operation. Raises InvalidAccessRules if it is invalid, or of a newer version."""
     match message.WhichOneof("kind"):
         case "put_user":
             return User(message.put_user.name, tuple(message.put_user.roles))
@@ -80,7 +80,7 @@ def message_of(operation: AccessOperation) -> auth_pb2.AccessOperation:
 
 
 def operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation]:
-    """For a node, which must store no right that it can't enforce. Raises InvalidRequest."""
+    """Converts a request's operations for a node, which refuses permissions it can't enforce. Raises InvalidRequest."""
     operations = carried_operations_of(request)
     for grant in (grant for each in operations if isinstance(each, Role) for grant in each.grants):
         if grant.right not in KNOWN_RIGHTS:
@@ -89,7 +89,7 @@ def operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation
 
 
 def carried_operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation]:
-    """They may have rights of a later release. Raises InvalidRequest if their number or one of them is invalid."""
+    """Converts a request's operations, keeping permissions of later releases. Raises InvalidRequest."""
     if not 1 <= len(request.operations) <= OPERATIONS_MAX:
         raise change_invalid(f"a change has 1 to {OPERATIONS_MAX} operations, not {len(request.operations)}")
     try:
@@ -124,7 +124,7 @@ def role_message(role: Role) -> auth_pb2.Role:
 
 
 def role_of(message: auth_pb2.Role) -> Role:
-    """Raises InvalidAccessRules."""
+    """Converts a message to a role. Raises InvalidAccessRules."""
     return Role(message.name, grants_of(message.grants), message.requests_per_s_max, message.written_bytes_per_s_max)
 
 
@@ -133,7 +133,7 @@ def grant_messages(grants: Iterable[Grant]) -> list[auth_pb2.Grant]:
 
 
 def grants_of(messages: Iterable[auth_pb2.Grant]) -> tuple[Grant, ...]:
-    """Raises InvalidAccessRules for a number that is a right in no release."""
+    """Converts messages to grants. Raises InvalidAccessRules for a number that is a permission in no release."""
     return tuple(Grant(right_of(message.right), message.prefix) for message in messages)
 
 

@@ -12,7 +12,7 @@ NUMBERS = re.compile(r"[0-9.]+")
 
 
 class InvalidAddress(ValueError):
-    """A text is not an address. The message says why."""
+    """A string is not an address. The message says why."""
 
 
 def parse_address(text: str) -> Address:
@@ -40,7 +40,7 @@ def join_address(host: str, port: int | str) -> str:
 
 
 def with_ip(address: str, ip: str) -> str:
-    """An address whose name is not resolved. Only clients use this form, among themselves."""
+    """Adds a resolved IP to an address, so that its name needs no lookup. Only clients use this form."""
     return f"{address}@{ip}"
 
 

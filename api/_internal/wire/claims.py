@@ -1,4 +1,7 @@
-"""What clients and gateways both need to know about lookups through claims. See docs/internals/query-execution.md."""
+"""Lookups in unique indexes through *claims*, for clients and gateways. See docs/internals/query-execution.md.
+
+A claim lists the keys that may hold one value of a unique index, so a lookup need not ask every leader.
+"""
 
 from collections.abc import Sequence
 
@@ -26,7 +29,7 @@ def whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[byt
 
 
 def first_whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[bytes | None] | None:
-    """As `whole_values`, but of several values the first. Only a gateway can answer for those."""
+    """`whole_values`, but taking the first where a field has several. Only a gateway can answer such a query."""
     if request.hash_tag or request.page_token or request.count_by_value or request.allow_partial:
         return None
     if request.consistency not in (kv_pb2.CONSISTENCY_UNSPECIFIED, kv_pb2.CONSISTENCY_LINEARIZABLE):

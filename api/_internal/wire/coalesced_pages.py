@@ -1,7 +1,10 @@
-"""Makes one request of equalities that differ only in their values, and divides its response among them.
+"""Combines concurrent lookups into one request, and divides its response among them. coalescing.py has the timing.
 
-The request is an ordinary one for any of the values, so all rights and limits apply to it, and a leader needs to know
-nothing of this. A response that can't be divided with certainty is dropped. See docs/internals/query-execution.md.
+A *lookup* asks for the first page of the records with one value in an index or a field. Lookups have the same *shape*
+if they differ only in that value. An *item* of a response is a stored match (pair, row) or a protobuf message.
+
+The combined request is an ordinary one for any of the values, so all permissions and limits apply, and leaders know
+nothing of it. A response that can't be divided with certainty is dropped. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Hashable, Sequence
@@ -19,11 +22,11 @@ from .stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, TTL_BYTE
 
 MEMBERS_MAX = 32
 KEY_MEMBERS_MAX = 60
-"""The limit for plain equalities without records. With `FEW_MATCHES` for each, they still fit into one page."""
+"""The lookups per request: in general, and for `equals` without records. `FEW_MATCHES` for each fit one page."""
 
 FEW_MATCHES = 16
 FEW_BYTES = 16 * KIB
-"""A larger answer costs more to read than to ask for, so it gains little, and would delay the others."""
+"""The limits of a *small* response. A larger one gains little from coalescing, and would delay the others."""
 
 REQUEST_BYTES_MAX = 384
 """A larger request is sent alone. All values together stay within the limit of a filter."""
@@ -32,14 +35,14 @@ COALESCED_FIELDS = frozenset(
     {"index", "equals", "select", "descending", "with_records", "criteria", "limit", "consistency", "stored_format"}
     | {"infer_types"}
 )
-"""A request with any other field is sent alone, so that a new option is never joined by mistake."""
+"""A request with any other field is sent alone, so that a new option is never coalesced by mistake."""
 
 
 class CoalescedLookup:
-    """A request for one `value`. Those with the same `shape` can be joined. `equality` is its filter, if any."""
+    """One caller's request for one `value`. `equality` is its filter, or None for an index query."""
 
     answer: tuple[Any, list[Any]] | None = None
-    """Its response without items, and those. Unless it has that or a `refusal` when it is woken, it asks alone."""
+    """The response without its items, and the items. A lookup woken without this or a `refusal` is sent alone."""
     refusal: Overloaded | None = None
     wake: Callable[[], None] | None = None
 
@@ -52,18 +55,18 @@ class CoalescedLookup:
 
     @property
     def members_max(self) -> int:
-        """How many of its shape may share a request. Each request costs every leader, so more are cheaper."""
+        """How many lookups of this shape may share a request. Each request costs every leader, so more are cheaper."""
         wants_only_keys = not self.field and not self.request.with_records and self.request.HasField("equals")
         return KEY_MEMBERS_MAX if wants_only_keys else MEMBERS_MAX
 
     def has_only_coalesced_fields(self) -> bool:
-        """The same for all of a shape."""
+        """Whether the request's options allow coalescing. The result is the same for all lookups of a shape."""
         is_stale = self.request.consistency == kv_pb2.CONSISTENCY_STALE
         return not is_stale and all(field.name in COALESCED_FIELDS for field, _ in self.request.ListFields())
 
 
 def member_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
-    """None unless it is the first page of an equality. Only members with the same `scope` have the same shape."""
+    """Wraps a request as a lookup, or returns None if it is not one. Lookups of different `scope` never combine."""
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None
     if isinstance(request, queries_pb2.QueryRequest):
@@ -108,7 +111,7 @@ def coalesced_request(members: Sequence[CoalescedLookup], items_max: int) -> Any
     request = type(first.request)()
     request.CopyFrom(first.request)
     if isinstance(request, queries_pb2.QueryRequest):
-        request.ClearField("sort_id")  # a sort from the first member's earlier attempt is too old for the others
+        request.ClearField("sort_id")  # a sort from the first lookup's earlier attempt is too old for the others
     request.limit = min(items_max, FEW_MATCHES * (len(values) + 1))
     if first.field:
         listed = ",".join([each.operand for each in values.values() if each])
@@ -124,9 +127,9 @@ def coalesced_request(members: Sequence[CoalescedLookup], items_max: int) -> Any
 
 
 def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
-    """Whether it is the whole answer, was cheap, and comes from a node that offers to join such requests.
+    """Whether a response is complete, small and cheap, and comes from a node that offers coalescing.
 
-    An item is a match as stored, or else a message. If more were examined, nobody knows for which member.
+    If the nodes examined more records than they returned, that count could not be divided among the lookups.
     """
     if not response.join_offer or response.next_page_token or response.examined > len(items):
         return False
@@ -136,7 +139,7 @@ def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
 
 
 def divide(members: Sequence[CoalescedLookup], response: Any, items: Sequence[Any]) -> bool:
-    """Gives each member the `answer` that it would have got alone. Returns False unless all have one."""
+    """Gives each lookup the `answer` that it would have got alone. Returns whether all have got one."""
     if not is_small(response, items, len(members) + 1):
         return False
     first = members[0]
@@ -148,7 +151,7 @@ def divide(members: Sequence[CoalescedLookup], response: Any, items: Sequence[An
             by_value[value].append(item)
             continue
         inferred = inferred or _by_inferred_value(members)
-        if value not in inferred:  # such as an array, whose record is there once for any number of members
+        if value not in inferred:  # such as an array, whose record is there once for any number of lookups
             return False
         for text in inferred[value]:
             by_value[text].append(item)
@@ -169,11 +172,11 @@ def divide(members: Sequence[CoalescedLookup], response: Any, items: Sequence[An
 
 
 def _by_inferred_value(members: Sequence[CoalescedLookup]) -> dict[object, set[bytes]]:
-    """The strings of the members that match each number or boolean. "5" and "5.0" both match 5."""
+    """Maps each number or boolean to the looked-up strings that match it. "5" and "5.0" both match 5."""
     texts: dict[object, set[bytes]] = {}
     if members[0].field or not members[0].request.infer_types:
         return texts
-    # A program that only calls `find` starts faster without this.
+    # An application that only calls `find` starts faster without this.
     from ..documents.json_forms import inferred_value
 
     for member in members:
@@ -190,13 +193,13 @@ def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
     ]
     try:
         return [split_fields(each)[0] for each in values] if is_compound else values
-    except ValueError:  # each member meets the damage when it asks alone
+    except ValueError:  # each lookup meets the damage when it is sent alone
         return [None] * len(values)
 
 
 def _field_values(member: CoalescedLookup, items: Sequence[Any]) -> list[Any]:
-    """As the nodes have compared them. None for another type, and for a record that can't be read in one step."""
-    # A program that only calls `find` starts faster without these.
+    """Each record's field, converted as the nodes compared it. None for another type, or a large or lax record."""
+    # An application that only calls `find` starts faster without these.
     from ..filters.conditions import Compare
     from ..filters.parsing import parse_filter
     from ..values.comparisons import reading_of

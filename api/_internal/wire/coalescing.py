@@ -1,11 +1,12 @@
-"""Decides which concurrent equalities are joined, in a client or in a gateway. No I/O.
+"""Decides which concurrent lookups share one request, in a client or a gateway. No I/O.
 
-See docs/internals/query-execution.md.
+Lookups have the same *shape* if they differ only in their value (coalesced_pages.py). While a request of a shape is in
+flight, further lookups collect in a *group*. See docs/internals/query-execution.md.
 
-The first member of a *party* sends its request, so there is no task or thread of its own. A party is closed before
-that request is sent, so its answer is of a moment within the call of each member (P4).
+The caller of a group's first lookup sends the request, so a group needs no task or thread. The group is closed before
+that, so the response reflects a moment within each lookup's call (P4).
 
-Threads use this without a lock, as they do client/_core/window.py. A race can only make a member ask alone.
+Threads use this without a lock, as they do client/_core/window.py. A race can only make a lookup go alone.
 """
 
 from collections.abc import Hashable, Sequence
@@ -15,33 +16,33 @@ from ...errors import Overloaded, RingholdError
 from .coalesced_pages import CoalescedLookup, divide, is_small
 
 COLLECTING_S_MAX = 0.02
-"""While a request of a shape is in flight, the next collects members for at most this long."""
+"""While a request of its shape is in flight, a group collects lookups for at most this long."""
 
 IN_FLIGHT_ENOUGH = 2
 CROWDED_COLLECTING_S_MAX = 0.25
-"""With so many in flight, it collects until one of them ends, for at most this long. Else slow answers would keep the
-callers in many small parties, which cost each leader as much as large ones, and so make the answers slower still."""
+"""With this many requests in flight, a group collects until one ends, for at most this long. Otherwise slow responses
+would leave the callers in many small groups, which cost each leader as much as large ones, and slow it further."""
 
 BACKLOG_MAX = 4
 """Each further request in flight adds that time again, up to this factor."""
 
 HURRIED_SHARE = 0.2
-"""A member ends the collecting if that could take more than this share of its time. The first allows half as much."""
+"""A lookup ends the collecting if that could exceed this share of its timeout. The first allows half as much."""
 
 PATIENCE_SHARE = 0.6
 PATIENCE_S_MAX = 10.0
-"""After this share of its time a member asks alone: the first one may hang, or have a later deadline."""
+"""After this share of its timeout a lookup is sent alone: the first caller may hang, or have a later deadline."""
 
 ANSWERS_AFTER_LARGE = 16
 ANSWERS_AFTER_WASTE = 256
-"""The small answers that a shape needs after a large one, and after a joined request that was in vain."""
+"""The small responses that resume coalescing after a large one, and after a coalesced request that was wasted."""
 
 SHAPES_MAX = 512
-"""With more, all are forgotten. That costs each of them one request that is not joined."""
+"""With more shapes, all are forgotten. That costs each of them one request that is not coalesced."""
 
 
 class CoalescingState:
-    """What is known about the members with one shape. They are joined unless it `owes` small answers."""
+    """Coalescing state for one request shape. Coalescing is suspended until `owes` more small responses arrive."""
 
     def __init__(self) -> None:
         self.owes = 0
@@ -51,7 +52,7 @@ class CoalescingState:
 
     @property
     def is_busy(self) -> bool:
-        """Whether other members are likely to come. If not, a request is sent without any delay."""
+        """Whether more lookups are likely to come. If not, a request is sent without any delay."""
         return self.was_coalesced or bool(self.sent) or self.collecting is not None
 
     def patience_s(self, timeout_s: float) -> float:
@@ -62,7 +63,7 @@ class CoalescingState:
         return party
 
     def try_join(self, member: CoalescedLookup, timeout_s: float) -> bool:
-        """If this returns True, the member is woken when its party has ended."""
+        """Adds a lookup to the collecting group, if any. If this returns True, it is woken when that group ends."""
         if (party := self.collecting) is None:
             return False
         party.members.append(member)
@@ -74,7 +75,7 @@ class CoalescingState:
 
 
 class LookupGroup:
-    """Members that share a request. The first must `end` it, whatever happens."""
+    """Lookups that share one request. The caller of the first must `end` the group, whatever happens."""
 
     is_closed = False
 
@@ -87,11 +88,11 @@ class LookupGroup:
 
     @property
     def should_collect(self) -> bool:
-        """If so, the first member waits until it is woken, or for `collecting_s`."""
+        """Whether the first lookup should wait for others, until it is woken or `collecting_s` has passed."""
         return bool(self._shape.sent) and self._shape.collecting is self
 
     def collecting_s(self) -> float:
-        """Grows with the backlog. At a fixed rate, parties would pile up in the window until it refuses them."""
+        """How long to collect. It grows with the backlog, or groups would pile up until the window refuses them."""
         backlog = min(len(self._shape.sent) - IN_FLIGHT_ENOUGH + 1, BACKLOG_MAX)
         seconds = max(COLLECTING_S_MAX, backlog * CROWDED_COLLECTING_S_MAX)
         return min(seconds, self._timeout_s / 10)
@@ -101,7 +102,7 @@ class LookupGroup:
             wake()
 
     def close(self) -> Sequence[CoalescedLookup]:
-        """Returns those for which the request is to be sent."""
+        """Stops collecting, and returns the lookups for which to send the request."""
         shape = self._shape
         self.is_closed = True
         if shape.collecting is self:
@@ -116,7 +117,7 @@ class LookupGroup:
             self._shape.owes = ANSWERS_AFTER_WASTE
 
     def fail(self, error: RingholdError) -> None:
-        """Each member gets its own error by asking alone, unless that would add to an overload."""
+        """Handles a failed request. Each lookup is then sent alone, unless that would add to an overload."""
         if type(error) is Overloaded:
             for member in self._asking:
                 member.refusal = Overloaded(error.reason, error.message, error.details)
@@ -137,7 +138,7 @@ class LookupGroup:
 def observe(
     shapes: dict[Hashable, CoalescingState], member: CoalescedLookup, response: Any, items: Sequence[Any]
 ) -> None:
-    """Learns from the answer to a member that has asked alone."""
+    """Suspends, resumes or starts coalescing for a shape, given the response to a lookup that was sent alone."""
     if (shape := shapes.get(member.shape)) is not None:
         shape.owes = max(0, shape.owes - 1) if is_small(response, items) else max(shape.owes, ANSWERS_AFTER_LARGE)
     elif is_small(response, items) and member.has_only_coalesced_fields():

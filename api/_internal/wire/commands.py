@@ -7,11 +7,11 @@ REQUEST_ID_BYTES = 16
 """The size of the random ids that clients and gateways create."""
 
 DRAWN_MARK = b"\xffRh\x01"
-"""Ends the ids that clients draw. No first attempt is noted for them, so a repetition needs the anchor."""
+"""The suffix of ids that clients generate. No first attempt is noted for them, so a retry needs the anchor."""
 DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 
 ANCHOR_WANTED = 2**62
-"""In place of an anchor, it asks for that of the request id's first attempt. No leader would apply such a request."""
+"""A special anchor that asks for the anchor of the request id's first attempt. No leader would apply it."""
 
 
 MUTATIONS_PER_COMMAND_MAX = 96

@@ -1,4 +1,4 @@
-"""The form in which a request with a filter travels, and which a node of an earlier release refuses.
+"""Encodes a request with a filter so that a node of an earlier release refuses it. Its *match* is its keys or values.
 
 Such a node ignores the field `filter`, and would return or delete too much. So the request has its match in `filtered`,
 where that node finds none. A gateway moves the match back before it does anything else.
@@ -53,7 +53,7 @@ def with_plain_match(request: Request) -> Request:
 
 
 def with_plain_query(request: kv_pb2.DeleteMatchesRequest) -> kv_pb2.DeleteMatchesRequest:
-    """`with_plain_match` for the query of a deletion."""
+    """Applies `with_plain_match` to the query of a deletion."""
     if not request.query.filter and not request.query.HasField("filtered"):
         return request
     plain = copy(request)

@@ -42,7 +42,7 @@ GOODBYE: Final = 9
 
 IDLE_S_MAX = 300.0
 AGE_S_MAX = 1_800.0
-"""A node ends a connection that is idle for the first time, or as old as the second. Certificates are checked only when
+"""A node ends a connection that has been idle for IDLE_S_MAX, or open for AGE_S_MAX. Certificates are checked only when
 a connection is opened."""
 
 Frame: TypeAlias = tuple[int, int, int, int, bytes]
@@ -66,7 +66,7 @@ class NodeHello(msgspec.Struct, frozen=True):
 
 
 def encode_frame(kind: int, number: int = 0, body: bytes = b"") -> bytes:
-    """Any frame but a REQUEST.
+    """Encodes any frame but a REQUEST.
 
     >>> encode_frame(CANCEL, 7).hex(" ", 4)
     '00000000 00000007 00060000 00000000'

@@ -31,17 +31,17 @@ def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes 
 
 
 def tag_of(criteria: queries_pb2.Criteria) -> bytes | None:
-    """`tagged_key` for the records that meet some criteria."""
+    """A key of the partition that has all records that meet the criteria. None if they may be in several."""
     return b"{%b}" % criteria.hash_tag if criteria.hash_tag else _up_to_end_of_tag(criteria.prefix)
 
 
 def has_hash_tag(key: bytes, tag: bytes) -> bool:
-    """A key that only equals the tag has none."""
+    """Whether a key has this hash tag in braces. A key that merely equals the tag does not."""
     return hashed_part(key) == tag != key
 
 
 def home_key_of(criteria: queries_pb2.Criteria) -> bytes:
-    """The key whose partition has the notes of a PatchFirst. It has the prefix, so the caller has the rights for it.
+    """The key whose partition has the notes of a PatchFirst. It has the prefix, so the caller may access it.
 
     >>> home_key_of(queries_pb2.Criteria(prefix=b"job/", hash_tag=b"mail")), home_key_of(queries_pb2.Criteria())
     (b'job/{mail}', b'/')
@@ -50,7 +50,7 @@ def home_key_of(criteria: queries_pb2.Criteria) -> bytes:
 
 
 def _up_to_end_of_tag(key_prefix: bytes) -> bytes | None:
-    """Only the first braces of a key count (ring/hashing.py), so no continuation of this prefix has another tag."""
+    """Cuts a prefix after its hash tag, if any. Only a key's first braces count, so longer keys have the same tag."""
     start = key_prefix.find(b"{") + 1
     end = key_prefix.find(b"}", start)
     return key_prefix[: end + 1] if start and end > start else None

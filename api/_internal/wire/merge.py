@@ -1,7 +1,8 @@
 """Merges the answers of several nodes into one page of an index query or a scan, in a gateway or in a client.
 
-Each node returns its matches in the order of pairs (node/storage/keyspace.py), and may have more. What it omitted
-comes after its last match, so the page must not go beyond the earliest last match of such a node.
+A *pair* is an escaped index value followed by a key, or in a scan only the key (node/storage/keyspace.py).
+Each node returns its matches in the order of their pairs, and may have more. Those come after its last match, so the
+page must not go beyond the earliest last match of such a node.
 """
 
 from bisect import bisect_left
@@ -61,7 +62,7 @@ class Page(NamedTuple):
 
 
 def matches_in(stored: StoredMatches) -> list[Match]:
-    """A match whose row is missing has an empty one, which can't be decoded."""
+    """Unpacks the matches of a message. A match whose row is missing gets an empty one, which can't be decoded."""
     pairs, rows = stored.pairs[:], stored.rows[:]
     return list(zip(pairs, rows if len(rows) == len(pairs) else [b""] * len(pairs), strict=True))
 

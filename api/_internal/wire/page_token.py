@@ -22,7 +22,7 @@ HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
 GROUP_BYTES = 4
 COMPARED_BYTES = 6
-"""A token belongs to a query if their checksums begin with so many equal bytes. The rest is for `share_checksum`."""
+"""A token belongs to a query if their checksums begin with this many equal bytes. The rest is for `share_checksum`."""
 
 
 def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
@@ -36,9 +36,9 @@ def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descen
 
 
 def share_checksum(checksum: bytes, rebuilds: int) -> bytes:
-    """The checksum of a query for a client that merges shares. `rebuilds` changes when one of its indexes is replaced.
+    """The checksum of a query for a client that merges partial results. `rebuilds` changes when an index is replaced.
 
-    Clients merge only shares with equal checksums, and make their tokens from them. So no page has matches of both an
+    Clients merge only results with equal checksums, and make their tokens from them. So no page has matches of both an
     index and its successor, and yet the token of one continues in the other.
     """
     mark = int.from_bytes(checksum[COMPARED_BYTES:]) ^ rebuilds % 2**16

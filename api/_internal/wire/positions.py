@@ -23,7 +23,7 @@ OFFSET_MAX = 10_000
 """The matches before an offset are read each time. Page tokens go further, at no cost."""
 
 SORTED_PAGE_ITEMS_MAX = 10_000
-"""Each page repeats an in-memory sort, so an iterator that reads on gets this many records at once."""
+"""Each page repeats an in-memory sort, so an iterator that continues gets this many records at once."""
 
 POSITION_BYTES_MAX = 1024 * 1024
 """Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
@@ -58,14 +58,14 @@ def set_choice(share: PageShare, choice: Choice) -> None:
 def criteria_checksum(
     request: QueryRequest, canonical_filter: str, order: Sequence[bytes], *, descending: bool
 ) -> bytes:
-    """Binds the page tokens of a Query to it."""
+    """The checksum that binds page tokens to their Query."""
     selection = [request.criteria.prefix, request.criteria.hash_tag, canonical_filter.encode()]
     kind = "count of criteria" if request.count_only else "criteria"
     return page_token.query_checksum("", kind, selection, order, descending=descending)
 
 
 def is_descending(request: QueryRequest) -> bool:
-    """The pairs of an order have the direction of its first field."""
+    """Whether a Query reads in descending order, which its first sort field and `reversed` decide."""
     order = request.order_by
     return bool(order and order[0].startswith("-")) != request.reversed
 
@@ -78,7 +78,7 @@ def edge_after(page: Page, *, descending: bool) -> bytes:
 
 
 def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position:
-    """Raises InvalidRequest."""
+    """Decodes the position in a page token. Raises InvalidRequest."""
     position = page_token.decode_position(token, checksum)
     if len(position) > POSITION_BYTES_MAX:
         raise page_token.damaged_token()
@@ -89,5 +89,5 @@ def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position
 
 
 def token_of(position: msgspec.Struct | None, checksum: bytes) -> bytes:
-    """None is the end, which has no token."""
+    """Encodes a position as a page token. None is the end, whose token is empty."""
     return b"" if position is None else page_token.encode(msgspec.msgpack.encode(position), checksum)

@@ -42,7 +42,7 @@ def encode_read_token(read: ReadRanges) -> bytes:
 
 
 def decode_read_token(token: bytes) -> ReadRanges:
-    """Raises InvalidRequest."""
+    """The inverse of `encode_read_token`. Raises InvalidRequest."""
     encoded, checksum = token[:-CHECKSUM_BYTES], token[-CHECKSUM_BYTES:]
     if len(token) > TOKEN_BYTES_MAX or xxh32_digest(encoded) != checksum:
         raise damaged_read_token()
@@ -60,7 +60,7 @@ def damaged_read_token() -> InvalidRequest:
 
 
 def reads_in(comparisons: Sequence[Comparison]) -> list[ReadRanges]:
-    """The contents of their read tokens. Raises InvalidRequest."""
+    """Decodes the read tokens among the comparisons. Raises InvalidRequest."""
     return [decode_read_token(each.read_token) for each in comparisons if each.HasField("read_token")]
 
 
@@ -71,7 +71,7 @@ def spans_shards(reads: Iterable[ReadRanges]) -> bool:
 
 
 def with_home_first(keys: Sequence[bytes], comparisons: Sequence[Comparison]) -> list[bytes]:
-    """These keys and those of the comparisons, which have a read token. Raises InvalidRequest."""
+    """All keys of a transaction with read tokens, those of its only shard (if any) first. Raises InvalidRequest."""
     reads = reads_in(comparisons)
     compared = [each.key for each in comparisons if not each.HasField("read_token")]
     all_keys = [*keys, *compared, *map(key_of_read, reads)]

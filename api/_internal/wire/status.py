@@ -35,7 +35,7 @@ DETAIL_OVERHEAD_BYTES = 8
 there with up to three characters for each byte, and again in base64, with the details: 6,600 bytes at most."""
 
 BODY_MESSAGE_BYTES_MAX = 2_000
-"""For a message in the body of a response: that of a REST request, or of one operation of a batch."""
+"""The limit for a message in the body of a response: that of a REST request, or of one operation of a batch."""
 
 
 class FailedCall(Protocol):

@@ -44,7 +44,7 @@ def is_size_enabled(operation_count: int, feature_level: int) -> bool:
 
 
 def size_not_enabled(operation_count: int) -> InvalidRequest:
-    """Not Unsupported, because existing programs catch InvalidRequest for this limit."""
+    """The error for a size that needs a higher feature level. Applications catch InvalidRequest, not Unsupported."""
     what = f"reads and writes below feature level {LARGE_TRANSACTIONS_LEVEL}"
     advice = "Split the work, or upgrade all nodes and run `ringhold cluster upgrade`"
     return too_many(what, operation_count, SMALL_TRANSACTION_OPERATIONS_MAX, advice)
@@ -81,7 +81,7 @@ def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
     changed, read = written_and_read_keys(request.then[:] + request.otherwise[:])
     comparisons = request.when[:]
     if any(each.HasField("read_token") for each in comparisons):
-        from .read_tokens import with_home_first  # most programs start faster without it
+        from .read_tokens import with_home_first  # most applications start faster without it
 
         return with_home_first(changed + read, comparisons)
     return changed + read + [comparison.key for comparison in comparisons]

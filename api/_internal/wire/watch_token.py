@@ -18,7 +18,7 @@ _POSITION = Struct(">IQ")
 
 
 class WatchToken(NamedTuple):
-    """`revisions` are by partition."""
+    """A decoded watch token: the checksum of its cluster and selection, and the last revision by partition."""
 
     selection: bytes
     revisions: Mapping[int, int]
@@ -34,7 +34,7 @@ def token_bytes(partitions: int) -> int:
 
 
 def decode_watch_token(token: bytes) -> WatchToken:
-    """Raises InvalidRequest (BAD_WATCH_TOKEN).
+    """Decodes a watch token. Raises InvalidRequest (BAD_WATCH_TOKEN).
 
     >>> decode_watch_token(WatchToken(b"checksum", {3: 70}).encode())
     WatchToken(selection=b'checksum', revisions={3: 70})
