@@ -1,6 +1,9 @@
 """Finds out whether a cluster would take the records of a backup, before a restore changes anything."""
 
+import secrets
+import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from hashlib import blake2b
 from math import prod
 
 from ...ring.feature_levels import LATEST_RULES_LEVEL
@@ -21,7 +24,6 @@ from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedIndex
 from .errors import BackupError, RestoreRefused
 from .patience import Patience
-from .seen_values import SeenValues
 
 COMBINATIONS_MAX = 64
 """In one query, within the limit of the nodes."""
@@ -37,6 +39,9 @@ ENTRY_MEASURES: Sequence[Callable[[BackupRecord], int]] = (
     lambda record: max(len(each.name.encode()) for each in record.indexes),
     lambda record: max(len(each.value) for each in record.indexes),
 )
+
+
+DIGEST_BYTES = 16
 
 
 class LimitCheck:
@@ -128,6 +133,29 @@ class IndexCheck:
         if name not in self._new_names and name not in self._idle_names:
             raise refusal(key, problem)
         self.unfit.setdefault(name, f"{format_key(key)}: {problem}")
+
+
+class SeenValues:
+    """A set of the values of unique indexes, in a temporary file because they may not fit into memory.
+
+    It stores keyed hashes, so nothing of an encrypted backup reaches the disk.
+    """
+
+    def __init__(self) -> None:
+        self._key = secrets.token_bytes(DIGEST_BYTES)
+        self._database = sqlite3.connect("")  # it gets a file only when it outgrows its cache
+        self._database.execute("CREATE TABLE seen (digest BLOB PRIMARY KEY) WITHOUT ROWID")
+
+    def add(self, index: str, value: bytes) -> bool:
+        """Whether the value is new in this index. Raises BackupError."""
+        digest = blake2b(b"%d:%b%b" % (len(value), value, index.encode()), digest_size=DIGEST_BYTES, key=self._key)
+        try:
+            return self._database.execute("INSERT OR IGNORE INTO seen VALUES (?)", (digest.digest(),)).rowcount == 1
+        except sqlite3.Error as error:
+            raise BackupError(f"the temporary directory can't take the values of index {index!r}: {error}") from error
+
+    def close(self) -> None:
+        self._database.close()
 
 
 def refusal(key: bytes, problem: str) -> RestoreRefused:

@@ -1,17 +1,22 @@
-"""Lists the backups of a destination, and removes those that are no longer needed. Neither needs the key."""
+"""Lists the backups of a destination, and removes those that are no longer needed. Neither needs the key.
+
+Ages are checked against the cluster's log time, which a wrong clock does not advance: the writers, `prune` and a local
+directory may all share one wrong clock. See docs/internals/backup.md.
+"""
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from enum import StrEnum
 from itertools import pairwise
+from math import inf
 from operator import attrgetter
+from typing import TypeAlias
 
 import msgspec
 
-from .ages import believed_ms, older_s
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .continuous.listings import TimelineReader
@@ -23,6 +28,9 @@ from .workers import BackupEvents, side_by_side
 
 ABANDONED_AFTER = timedelta(hours=1)
 """A running backup writes a file every few seconds. The rest is room for clocks that differ."""
+
+
+Measure: TypeAlias = Callable[[BackupManifest, BackupManifest], int]
 
 
 class BackupState(StrEnum):
@@ -330,3 +338,40 @@ def remove_backups(destination: BackupDestination, backups: Iterable[ListedBacku
     for backup in sorted(backups, key=attrgetter("id"), reverse=True):
         if not destination.backup(backup.id).remove(backup.expired_s):
             raise BackupError(f"a restore has begun to read backup {backup.id}, so the rest stays: prune again")
+
+
+def proven_ms(earlier: BackupManifest, later: BackupManifest) -> int:
+    """The log times of two clusters can't be compared, so the time between their backups does not count."""
+    if not earlier.log_time_ms or not is_of_same_cluster(earlier, later):
+        return 0
+    return max(0, later.log_time_ms - earlier.log_time_ms)
+
+
+def believed_ms(earlier: BackupManifest, later: BackupManifest) -> int:
+    """By the clock if the later backup has no log time. Otherwise those of version 0.3.0 would never grow old."""
+    if not later.log_time_ms and is_of_same_cluster(earlier, later):
+        return max(0, later.created_ms - earlier.created_ms)
+    return proven_ms(earlier, later)
+
+
+def is_of_same_cluster(earlier: BackupManifest, later: BackupManifest) -> bool:
+    return earlier.origin is None if later.origin is None else not is_of_other_cluster(earlier, later.origin)
+
+
+def older_s(backups: Sequence[BackupManifest], age_s: float, passed_ms: Measure = proven_ms) -> float:
+    """Whatever has a time up to the result is at least `age_s` older than the last backup. Infinite without one.
+
+    >>> times = [(10_000, 1_000), (20_000, 11_000), (9_030_000, 21_000)]  # the clock has jumped ahead
+    >>> older_s([BackupManifest("", None, clock, False, log_time_ms=log) for clock, log in times], 15)
+    15.0
+    """
+    if not backups:
+        return inf
+    left_ms = 1000 * age_s
+    lowest_ms = inf  # of the younger backups, one of which may be from a clock that was behind
+    for later, earlier in pairwise(reversed(backups)):
+        lowest_ms = min(lowest_ms, later.created_ms - 1)
+        left_ms -= passed_ms(earlier, later)
+        if left_ms <= 0:
+            return min(lowest_ms, earlier.created_ms - left_ms) / 1000
+    return min(lowest_ms, backups[0].created_ms - left_ms) / 1000

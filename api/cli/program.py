@@ -22,8 +22,6 @@ from .commands import (
     cluster,
     continuous_backups,
     indexes,
-    patch_first,
-    patch_matches,
     patches,
     planned_queries,
     queries,
@@ -53,8 +51,6 @@ class Program:
         with_records = (
             records,
             patches,
-            patch_matches,
-            patch_first,
             queries,
             planned_queries,
             aggregates,

@@ -6,8 +6,9 @@ from contextlib import suppress
 from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Catalog, LastBackup, Slot
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Catalog, GroupMode, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
+from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ...ring.access import Permissions
 from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
@@ -18,20 +19,22 @@ from ..router.failures import UNANSWERED
 from ..router.peer_service import PeerHandler, in_task
 from ..router.router import LeaderAttempt
 from ..statemachine.backup_commands import (
+    BRIEF_POSITION_BYTES_MAX,
     INSTANT_BYTES,
     LEASE_MS_MAX,
     NAME_CHARACTERS_MAX,
     NUMBER_MAX,
+    POSITION_BYTES_MAX,
     REQUEST_BYTES,
     RESTORE_ID_BYTES,
     is_valid_backup,
+    is_valid_mode,
     is_valid_slot,
 )
 from ..statemachine.levels import not_enabled
 from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
 from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
 from .leader import BackupLeader
-from .modes import ClusterModes
 from .pages import InstantPages
 from .restoring import Restoring
 from .unfinished import has_unfinished_restore
@@ -286,6 +289,64 @@ class BackupService:
         if topology.feature_level < level:
             raise not_enabled(level, topology.feature_level)
         return topology
+
+
+class ClusterModes:
+    """Reads and changes the cluster mode: normal, frozen or standby. Its methods raise RingholdError.
+
+    A change is committed first in the system group, which decides between rival changes, and then in all partitions. An
+    interrupted change is completed by its repetition, or by the next change.
+    """
+
+    def __init__(self, *, peers: BackupPeers, coordinator: InstantCoordinator) -> None:
+        self._peers = peers
+        self._coordinator = coordinator
+
+    async def read(self, deadline: float) -> ClusterMode:
+        _, reply = await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline)
+        return mode_in(reply)
+
+    async def change(self, wanted: ClusterMode, topology: Topology, deadline: float) -> int:
+        """Returns the number of records without a TTL."""
+        wanted.DiscardUnknownFields()
+        mode = GroupMode.FromString(wanted.SerializeToString())
+        brief, mode.brief_position = mode.brief_position, b""
+        mode.stops_expiry &= mode.kind == GroupMode.KIND_STANDBY and topology.feature_level >= SLOTS_LEVEL
+        if not is_valid_mode(mode) or len(mode.request_id) != REQUEST_BYTES or len(brief) > BRIEF_POSITION_BYTES_MAX:
+            raise InvalidRequest(
+                Reason.ARGUMENT_INVALID,
+                f"a mode has a kind, a request_id of {REQUEST_BYTES} bytes, a position of at most {POSITION_BYTES_MAX} "
+                f"bytes, a brief one of at most {BRIEF_POSITION_BYTES_MAX}, and numbers up to {NUMBER_MAX}",
+            )
+        _, committed = await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(mode=mode))
+        # A repetition may meet another feature level than the attempt that was committed.
+        mode.stops_expiry = mode_in(committed).stops_expiry
+        if mode_in(committed) != ClusterMode.FromString(mode.SerializeToString()):
+            raise mode_changed()
+        of_partitions = GroupMode(
+            kind=mode.kind,
+            step=mode.step,
+            position=brief,
+            cluster_id=topology.cluster_id,
+            stops_expiry=mode.stops_expiry,
+        )
+        replies = await self._coordinator.log_everywhere(BackupCommand(mode=of_partitions), deadline)
+        if any(mode_in(each).step != mode.step for each in replies):
+            raise mode_changed()
+        return min(NUMBER_MAX, sum(each.lasting_keys for each in replies))
+
+    async def advance(self, wanted: ClusterMode, topology: Topology, deadline: float) -> int:
+        """As `change`. It is not audited, so it must neither make a standby nor end one."""
+        if wanted.kind != ClusterMode.KIND_STANDBY:
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, "only ChangeMode can end a standby")
+        present = await self.read(deadline)
+        if present.kind != ClusterMode.KIND_STANDBY or wanted.step > present.step + 1:
+            raise mode_changed()
+        return await self.change(wanted, topology, deadline)
+
+
+def mode_changed() -> RingholdError:
+    return error_for(Reason.MODE_CHANGED, "another command has changed the mode of the cluster meanwhile")
 
 
 def checked_lease(lease_ms: int) -> int:

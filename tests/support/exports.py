@@ -11,8 +11,8 @@ import openpyxl
 from ringhold import Record
 from ringhold.api.bulk.exporting import encoding_of, write_stream
 from ringhold.api.bulk.formats import Format
+from ringhold.api.bulk.importing import records_of
 from ringhold.api.bulk.layout import FileLayout
-from ringhold.api.bulk.reading import records_of
 from ringhold.api.bulk.rows import BadRow, ImportWarnings, NewRecord
 
 

@@ -11,8 +11,9 @@ from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client
 from ringhold.api import backup
-from ringhold.api.backup.continuous import copied_records, following
+from ringhold.api.backup.continuous import following
 from ringhold.api.backup.continuous.moments import time_text
+from ringhold.api.backup.continuous.standby import RecordCopier
 
 KEY = backup.BackupKey(bytes(32))
 
@@ -110,13 +111,13 @@ def admins(pair):
 
 
 def apply_half(pair, monkeypatch):
-    copy = copied_records.RecordCopier.copy
+    copy = RecordCopier.copy
 
     def copy_half(self, changes, *steps):
         copy(self, list(changes)[::2], *steps)
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(copied_records.RecordCopier, "copy", copy_half)
+        patch.setattr(RecordCopier, "copy", copy_half)
         with pytest.raises(KeyboardInterrupt):
             pair.apply()

@@ -1,4 +1,4 @@
-"""`patch`: changes some fields of a JSON record."""
+"""`patch`, `patch-matches` and `patch-first`: commands that change some fields of JSON records."""
 
 import decimal
 import json
@@ -6,16 +6,20 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ..._internal.durations import NEVER, parse_ttl
+from ...errors import PartlyPatched
 from ..declarations import Commands, argument, option
-from ..errors import UsageError
+from ..errors import CommandFailed, ExitCode, UsageError, print_note
+from ..index_hints import warnings_as_notes
 from ..options import ClientOptions, as_bytes, read_input
-from ..output import OutputView, number_view, printable
+from ..output import OutputView, count_text, number_view, printable
 from ..parsers import RecordCommand
 from ..views.records import record_view
-from .records import PANEL, Key, Ttl, WriteConditions
+from .planned_queries import KeyOptions
+from .records import PANEL, Key, Ttl, WriteConditions, confirm_or_fail
 
 if TYPE_CHECKING:
     from ..._internal.documents.edit_arguments import JsonText
+    from ...client import Client, PatchProgress
 
 app = Commands(PANEL)
 
@@ -92,6 +96,110 @@ def patch_record(
             options.show(record_view(client.patch(name, merge, return_record=True, **given)))
         else:
             options.show(patch_view(name, client.patch(name, merge, **given)))
+
+
+class Guards(NamedTuple):
+    """The options that guard against a mistake, or against patching twice."""
+
+    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False
+    yes: Annotated[bool, option("--yes -y", "Patch the selected records without asking.")] = False
+    resume: Annotated[str | None, option("--resume TOKEN", "Continue the same command after it has stopped.")] = None
+
+
+@app.subcommand(
+    "patch-matches",
+    """ringhold patch-matches '{"status": "open"}' '{"status": "late"}' --prefix order/ --add reminders=1""",
+    """ringhold patch-matches '{"tags": "old"}' --prefix order/ --allow-scan --set-ttl 30d --dry-run""",
+    cls=RecordCommand,
+)
+def patch_matches(
+    options: ClientOptions,
+    wanted: Annotated[str, argument("FILTER", "A JSON filter. `{}` selects all records under the prefix.")],
+    fields: Annotated[
+        str | None, argument("FIELDS", "A JSON object to merge. `-` reads it from stdin, `@path` from a file.")
+    ] = None,
+    *,
+    selected: KeyOptions,
+    edits: EditFlags,
+    guards: Guards,
+) -> None:
+    """Patch every record that matches a filter, once each.
+
+    The command counts the matches and asks for confirmation. See `patch` for the possible changes. Records that can't
+    be patched are listed on stderr, and the exit code is then 1.
+    """
+    dry_run, yes, resume = guards
+    merge = merge_of(fields, edits)
+    given = {**selected.arguments(), **edits.arguments()}
+    with options.connect() as client, warnings_as_notes():
+        if dry_run or not (yes or resume is not None):
+            count = client.patch_matches(wanted, merge, dry_run=True, **given)
+            if dry_run or not count:
+                text = f"{'would patch' if dry_run else 'patched'} {count_text(count, 'record')}"
+                options.show(number_view(count, text, {"count": count} if dry_run else {"patched": 0, "refused": 0}))
+                return
+            confirm_or_fail(f"Patch {count_text(count, 'record')}?", "nothing was patched")
+        done = patch_all(client, wanted, merge, given, resume)
+    text = f"patched {count_text(done.patched, 'record')}"
+    options.show(number_view(done.patched, text, {"patched": done.patched, "refused": done.refused}))
+    if done.refused:
+        raise CommandFailed(f"{count_text(done.refused, 'record')} refused the patch")
+
+
+def patch_all(
+    client: "Client", wanted: str, merge: bytes | None, given: dict[str, Any], resume: str | None
+) -> "PatchProgress":
+    """If it stops early, it prints how to continue: running the command anew would patch some records twice."""
+    from ...client import PatchProgress
+
+    latest = [PatchProgress(0, 0, resume)]
+
+    def keep(progress: PatchProgress) -> None:
+        latest[0] = progress
+
+    def report(key: bytes, error: Exception) -> None:
+        print_note(f"{printable(key)} is not patched: {error}")
+
+    try:
+        client.patch_matches(wanted, merge, resume_token=resume, on_progress=keep, on_refused=report, **given)
+    except (PartlyPatched, KeyboardInterrupt) as error:
+        token = error.resume_token if isinstance(error, PartlyPatched) else latest[0].resume_token
+        if token:
+            print_note(f"to continue within five minutes, repeat the command with: --resume={token}")
+        raise
+    return latest[0]
+
+
+@app.subcommand(
+    "patch-first",
+    """ringhold patch-first '{"state": "open"}' '{"state": "taken"}' --prefix job/ --order-by created""",
+    cls=RecordCommand,
+)
+def patch_first(
+    options: ClientOptions,
+    wanted: Annotated[str, argument("FILTER", "A JSON filter. `{}` selects all records under the prefix.")],
+    fields: Annotated[
+        str | None, argument("FIELDS", "A JSON object to merge. `-` reads it from stdin, `@path` from a file.")
+    ] = None,
+    *,
+    selected: KeyOptions,
+    order_by: Annotated[
+        list[str] | None, option("--order-by FIELD", "Sort by a field, such as `created` or `-created`. Repeatable.")
+    ] = None,
+    skip_locked: Annotated[bool, option("--skip-locked", "Skip the matches that other calls are patching.")] = False,
+    edits: EditFlags,
+) -> None:
+    """Patch the first record that matches a filter, and show it.
+
+    See `patch` for the changes. The exit code is 3 if no record matches.
+    """
+    merge = merge_of(fields, edits)
+    with options.connect() as client, warnings_as_notes():
+        matches = client.query(wanted, order_by=order_by, **selected.arguments())
+        record = matches.patch_first(merge, skip_locked=skip_locked, **edits.arguments())
+    if record is None:
+        raise CommandFailed("no record matches", ExitCode.NOT_FOUND)
+    options.show(record_view(record))
 
 
 def merge_of(fields: str | None, edits: EditFlags) -> bytes | None:

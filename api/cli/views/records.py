@@ -1,13 +1,16 @@
 """Formats records and lists of them. See docs/reference/cli.md."""
 
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ..._internal.documents.json_forms import found_value_json, index_value_json, record_json
+from ..._internal.documents.json_layout import indented, readable_json
 from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
+from ..._internal.slicing import finished
+from ...limits import KIB
 from .. import deprecated
 from ..errors import runnable
 from ..index_values import index_value_text
@@ -27,7 +30,6 @@ from ..output import (
     styled,
     tab_separated,
 )
-from .whole_records import is_json, value_on_screen, whole_text
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -37,6 +39,12 @@ if TYPE_CHECKING:
     from ...client import IndexSize, Match, QueryExplanation, Record, Resolution, Results, ValueCount
 
 Item = TypeVar("Item")
+
+
+WHOLE_CHARACTERS_MIN = 16 * KIB
+"""A value of this length is shown whole also on a small screen, which can be scrolled."""
+
+TAB_COLUMNS = 4
 
 
 class ListView(NamedTuple, Generic[Item]):
@@ -131,12 +139,53 @@ def record_table(record: "Record") -> "RenderableType":
 
 
 def record_on_screen(record: "Record") -> "RenderableType":
+    """A record for a terminal, where people read it: JSON is indented, and only a very long value is cut."""
     value, is_whole = value_on_screen(record.value, *console().size)
     table = field_table([("key", whole_text(record.key))])
     table.add_row(styled("value", "dim"), value)
     for name, text in record_facts(record, whole_text):
         table.add_row(styled(name, "dim"), styled(text))
     return with_hint_if_cut(table, [] if is_whole else [record.value])
+
+
+def whole_text(content: bytes) -> str:
+    r"""What `printable` would be without its limit.
+
+    >>> whole_text(b"a b"), whole_text(b"\xff")
+    ('a b', "b'\\xff'")
+    """
+    text = content.decode(errors="replace")
+    return text if text.isprintable() and "\ufffd" not in text else repr(content)
+
+
+def is_json(value: bytes) -> bool:
+    return finished(readable_json(value)) is not None
+
+
+def value_on_screen(value: bytes, columns: int, rows: int) -> "tuple[Text, bool]":
+    """The lines of a value, and whether they are all. Of a very long one there is about half a screen."""
+    from rich.text import Text
+
+    if is_json(value):
+        length = len(value.decode())
+        parts = indented(value.decode())
+    else:
+        text = value.decode(errors="replace")
+        text = whole_text(value) if "\ufffd" in text or "\0" in text else text
+        length = len(text)
+        parts = iter([text])
+    is_whole = length <= max(WHOLE_CHARACTERS_MIN, columns * rows)
+    shown = "".join(parts) if is_whole else beginning_of(parts, columns * rows // 2, rows // 2) + "…"
+    return Text("\n").join(styled(line.expandtabs(TAB_COLUMNS)) for line in shown.split("\n")), is_whole
+
+
+def beginning_of(parts: Iterator[str], characters_max: int, lines_max: int) -> str:
+    text = ""
+    for part in parts:
+        text += part
+        if len(text) > characters_max:
+            break
+    return "\n".join(text[:characters_max].split("\n")[: max(1, lines_max)])
 
 
 def record_facts(record: "Record", show: Callable[[bytes], str]) -> list[tuple[str, str]]:

@@ -7,7 +7,7 @@ import pytest
 
 from ringhold.api.bulk import FileLayout
 from ringhold.api.bulk.errors import InvalidOptions
-from ringhold.api.bulk.reading import records_of
+from ringhold.api.bulk.importing import records_of
 from ringhold.api.bulk.rows import ImportWarnings
 from ringhold.api.bulk.typed_columns import SAMPLE_ROWS_MAX
 

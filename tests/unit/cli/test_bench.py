@@ -7,8 +7,8 @@ from random import Random
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.cli.bench.distributions import THETA, LatestRecords, Zipfian, fnv_hash, scrambled_zipfian
 from ringhold.api.cli.bench.measurement import NOT_SENT, BenchPace, LatencyRecorder, OperationFigures, measure
+from ringhold.api.cli.bench.workloads import THETA, LatestRecords, Zipfian, fnv_hash, scrambled_zipfian
 from ringhold.api.errors import Unavailable
 
 DRAWS = 20_000

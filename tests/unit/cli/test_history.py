@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.api.cli.shell import history
-from ringhold.api.cli.shell.history import open_history
+from ringhold.api.cli.shell import terminal
+from ringhold.api.cli.shell.terminal import open_history
 
 
 def test_the_file_stays_private(tmp_path: Path) -> None:
@@ -22,7 +22,7 @@ def test_the_file_stays_private(tmp_path: Path) -> None:
 
 def test_a_large_file_loses_its_older_entries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No entry is cut: the rest of a transaction would be taken for commands."""
-    monkeypatch.setattr(history, "HISTORY_BYTES_MAX", 1_000)
+    monkeypatch.setattr(terminal, "HISTORY_BYTES_MAX", 1_000)
     entries = [f"txn\n\nincr {number}\n\n" for number in range(50)]
     first = open_history(tmp_path / "history")
     for entry in entries:

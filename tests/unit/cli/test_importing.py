@@ -17,7 +17,7 @@ from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
-from ringhold.api.bulk import loading, repeated_keys, storing
+from ringhold.api.bulk import loading, repeated_keys
 from ringhold.api.bulk.importing import BadLines, load_records, partial_result_text
 from ringhold.api.bulk.loading import Loader, line_ranges
 from ringhold.api.bulk.rows import NewRecord
@@ -231,7 +231,7 @@ def test_a_failed_row_is_not_sent_again_after_a_later_row_of_its_key(monkeypatch
     client: Any = FailingClient({})
     busy = error_for("OVERLOADED", "busy")
     answers = {(b"1", b"2", b"3", b"4"): [busy, 7, 8, busy], (b"4",): [9]}
-    monkeypatch.setattr(storing, "store_batch", lambda _, rows: answers.pop(tuple(row.value for row in rows)))
+    monkeypatch.setattr(loading, "store_batch", lambda _, rows: answers.pop(tuple(row.value for row in rows)))
     with Loader(client=client, leaders=[None], on_rejected=print, on_complete=lambda *_: None) as loader:
         records = (NewRecord(line, key.encode(), b"%d" % line, {}) for line, key in enumerate("aabb", start=1))
         load_records(records, loader, BadLines(20, print), lambda _: None)

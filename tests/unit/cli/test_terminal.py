@@ -12,8 +12,7 @@ from support.terminal import on_terminal
 
 from ringhold import Client
 from ringhold.api.cli.views.activity import activity_view
-from ringhold.api.cli.views.records import match_table, record_table, scan_table
-from ringhold.api.cli.views.whole_records import value_on_screen
+from ringhold.api.cli.views.records import match_table, record_table, scan_table, value_on_screen
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterActivity
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityResponse
