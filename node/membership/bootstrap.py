@@ -247,7 +247,7 @@ class Bootstrap:
         return topology.to_json() if topology else b"{}"
 
     async def _majority_has_adopted(self) -> bool:
-        """An adoption is durable, so a founder that has reported it is not asked again."""
+        """Whether most founders have adopted the cluster. That is durable, so none that has is asked again."""
         topology, adopted = self._store.topology, self._adopters
         others = [node for node in topology.nodes if node.id not in adopted]
         answers = await self._request_states([node.http_address for node in others])

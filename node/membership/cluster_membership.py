@@ -1,4 +1,4 @@
-"""Builds the parts that know which nodes there are, and stops the node if others know it better than its disk does."""
+"""Builds the parts that track the cluster's nodes, and stops this node if peers show that its disk is outdated."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -35,7 +35,7 @@ clients elsewhere, and needs the links for the requests that it has accepted."""
 
 @dataclass(frozen=True, slots=True)
 class PeerDeparted:
-    """`peer_addresses` no longer includes a decommissioned node."""
+    """A decommissioned node has been dropped from `peer_addresses`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +70,7 @@ class GossipedPositions:
 
 
 def decode_report(report: str) -> ReportedPosition:
-    """Raises ValueError and Damaged."""
+    """Decode a position as gossip carries it, in hexadecimal. Raises ValueError and Damaged."""
     return ReportedPosition.decode(bytes.fromhex(report))
 
 
@@ -107,7 +107,7 @@ class ClusterMembership:
             disks=GossipedPositions(node_id=node_id, own=own, starts=starts, progress=progress, reported=reported),
         )
         self.round_trips: dict[str, Histogram] = {}
-        """By id, for each other node of the topology that is not REMOVED."""
+        """The round-trip times of gossip, by id, for each other node of the topology that is not REMOVED."""
         self._leaving: set[str] = set()
         self._departing: dict[str, PeerAddress] = {}
         self.proximity = Proximity()

@@ -21,7 +21,7 @@ from .formation import FormationState
 
 PIN_ROUTE = "pin-level"
 REQUEST_TIMEOUT_S = 2.0
-"""A node syncs a file before it answers."""
+"""The timeout of both requests. A node syncs a file before it answers a pin."""
 
 PinLevel: TypeAlias = Callable[[int], Awaitable[None]]
 """Makes this node's data directory unusable for releases that lack a feature level. Durable on return."""
@@ -36,7 +36,7 @@ class Pin:
 
 
 class FeatureLevels:
-    """Both sides of the requests. `level_max` is the highest level that this node supports."""
+    """Sends and answers the requests about feature levels. `level_max` is the highest that this node supports."""
 
     def __init__(self, *, node_id: str, level_max: int, pin_level: PinLevel, transport: GossipTransport) -> None:
         self._node_id = node_id

@@ -15,7 +15,7 @@ OLD_DISK_HELP = (
     "node runs on another directory, leave this one stopped. Otherwise move 'engine/' out of this directory "
     "and start the node again: it copies its data from the other nodes. Keep 'engine/' until the cluster is healthy"
 )
-"""A node can't tell whether the others know the original or a copy, so no advice may destroy anything."""
+"""The advice for an outdated disk. It destroys nothing: the others may know the original or a copy."""
 
 
 class IdentityConflict(Exception):
@@ -65,7 +65,7 @@ def conflict_with_reported_position(
 ) -> IdentityConflict:
     """The error if an earlier process of this node reported an engine position that this disk lacks.
 
-    `is_blank` is as above.
+    `is_blank`: this engine was rebuilt and has no replicas yet.
     """
     known = (
         f"this node has reported {reported.position} to the other nodes in generation {reported.generation}, but its "

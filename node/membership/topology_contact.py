@@ -1,4 +1,4 @@
-"""Knows whether this node may act on its access rules, which it has from its copy of the topology.
+"""Keeps the lease under which this node may act on the access rules in its copy of the topology.
 
 A node that is paused or half connected misses a revocation and can't notice that. So it holds its rules under a lease
 (Gray and Cheriton, 1989), which only the leader of the system group renews. A node without users needs no lease,
@@ -45,7 +45,7 @@ class TopologyContact:
         return self._clock.now() < self._current_until or not self._has_users.is_set()
 
     def adopt(self, topology: Topology) -> None:
-        """To be called with each topology that this node uses, in the order of epochs."""
+        """Take over a topology. Call it with each topology that this node uses, in the order of epochs."""
         if topology.access.users:
             self._has_users.set()
             if self._adopted is not None and not self._adopted.access.users:  # any rules allow less than none
@@ -56,14 +56,14 @@ class TopologyContact:
         self._accept_offer()
 
     def complete_heartbeat(self, heartbeat: Heartbeat) -> None:
-        """A node that has missed the first user passes that on, because others may send their requests through it."""
+        """Tell a peer an epoch with users. A node that missed it does so too, since it may relay others' requests."""
         if self._adopted is not None and self._adopted.access.users:
             heartbeat.epoch_with_users = self._adopted.epoch
         elif not self.are_rules_current():
             heartbeat.epoch_with_users = self._reported_epoch
 
     def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
-        """If the peer is wrong, the leader of the system group grants the lease, and this node goes on serving."""
+        """Require the lease if a peer knows a newer epoch with users. If the peer is wrong, the leader grants it."""
         epoch, adopted = heartbeat.epoch_with_users, self._adopted
         if adopted is not None and epoch > adopted.epoch and not adopted.access.users:
             self._reported_epoch = max(self._reported_epoch, epoch)

@@ -46,6 +46,6 @@ class RebuiltEngine:
 
 
 def load_rebuilt_engine(engine: Engine) -> RebuiltEngine | None:
-    """None if the engine was not rebuilt. Raises Damaged, EngineFailed."""
+    """The stored record; None if the engine was not rebuilt. Raises Damaged, EngineFailed."""
     stored = engine.get(REBUILT_ENGINE_KEY)
     return None if stored is None else RebuiltEngine.decode(stored)

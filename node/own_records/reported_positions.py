@@ -102,7 +102,7 @@ class ReportedPositions:
         self._unsaved: dict[str, None] = {}
 
     def get(self, node_id: str) -> ReportedPosition | None:
-        """None if the node has reported nothing."""
+        """The position that a node has reported; None if it has reported nothing."""
         return self._by_node.get(node_id)
 
     def record(self, node_id: str, reported: ReportedPosition) -> None:

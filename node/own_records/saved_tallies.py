@@ -1,7 +1,7 @@
-"""The stored tallies of quotas, with which a start need not read their records. See node/usage/.
+"""The stored usage counters of quotas, which save a start from reading their records. See node/usage/.
 
-Those of a group count only if the newest of them names the group's present state. So whatever changes the rows without
-knowing them, such as an earlier release, a snapshot or `ringhold recover`, also voids them.
+A group's counters are valid only if the newest of them names the group's present state. So whatever changes the rows
+without updating them, such as an earlier release, a snapshot or `ringhold recover`, also voids them.
 """
 
 from collections.abc import Callable
@@ -15,11 +15,11 @@ from ..storage.keyspace import node_key
 from ..storage.scanning import scan_all
 
 TALLY_PREFIX = node_key("tally/")
-"""The stored key with which the rows of the tally begin follows it."""
+"""The prefix of a counter's key. The rest is the stored key with which the counted rows begin."""
 
 
 class SavedTally(msgspec.Struct, array_like=True):
-    """The rows before the stored key `position` have `used_bytes`.
+    """A stored usage counter: the rows before the stored key `position` have `used_bytes`.
 
     `serial` is higher in a later batch. `state` is the header of the group's stored state, with its checksum.
     """
@@ -34,7 +34,7 @@ class SavedTally(msgspec.Struct, array_like=True):
 
 
 def load_tallies(engine: Reader, report: Callable[[Damaged], None]) -> dict[bytes, SavedTally | None]:
-    """By the stored key with which their rows begin. A damaged one is reported, and is None."""
+    """The counters, by the stored key with which their rows begin. A damaged one is reported, and is None."""
     found: dict[bytes, SavedTally | None] = {}
     for key, stored in scan_all(engine, TALLY_PREFIX, prefix_end(TALLY_PREFIX)):
         start = key.removeprefix(TALLY_PREFIX)

@@ -1,4 +1,4 @@
-"""The starts of this node on this disk, which show whether the disk has what an earlier process has reported.
+"""Records each start of this node on this disk, to show whether the disk has what an earlier process reported.
 
 Generations and batch numbers also rise on a copy of a disk, with each restart. But a copy never gets the starts of the
 original, and never changes how far it has followed one. See docs/internals/network.md, "Old and copied disks".
@@ -44,7 +44,7 @@ class EarlierStart(NamedTuple):
 
 
 def earlier_start(starts: Sequence[ProcessIncarnation], own: ProcessIncarnation, generation: int) -> EarlierStart:
-    """`starts` are those before the process `own`.
+    """What this disk has of a generation. `starts` are the processes before the process `own`.
 
     >>> starts = [ProcessIncarnation(1, 71, EnginePosition(5, 0)), ProcessIncarnation(3, 73, EnginePosition(5, 40))]
     >>> [tuple(earlier_start(starts, ProcessIncarnation(4, 74, EnginePosition(5, 90)), each)) for each in (1, 2, 3)]
@@ -56,14 +56,15 @@ def earlier_start(starts: Sequence[ProcessIncarnation], own: ProcessIncarnation,
 
 
 def load_starts(engine: Engine) -> list[ProcessIncarnation]:
-    """In the order of their generations. Raises Damaged, EngineFailed."""
+    """The stored starts, in the order of their generations. Raises Damaged, EngineFailed."""
     return [decode_start(stored) for _, stored in scan_all(engine, START_PREFIX, prefix_end(START_PREFIX))]
 
 
 def save_start(engine: Engine, starts: Sequence[ProcessIncarnation], own: ProcessIncarnation) -> None:
-    """Durable with the next sync. No start is ever deleted: a copy that has forgotten one could pass for the original.
+    """Store this start, durably with the next sync.
 
-    None is replaced either, which a process with an old identity file would do.
+    No start is ever deleted: a copy that has forgotten one could pass for the original. None is replaced either,
+    which a process with an old identity file would do.
     """
     if not starts or starts[-1].generation < own.generation:
         stored = add_checksum(_FORMAT.pack(own.generation, own.nonce, *own.opened))
@@ -71,7 +72,7 @@ def save_start(engine: Engine, starts: Sequence[ProcessIncarnation], own: Proces
 
 
 def decode_start(stored: bytes) -> ProcessIncarnation:
-    """Raises Damaged."""
+    """Decode a stored start. Raises Damaged."""
     payload = verify_checksum(stored)
     if len(payload) != _FORMAT.size:
         raise Damaged(f"a start of {len(payload)} bytes")

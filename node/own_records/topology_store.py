@@ -1,7 +1,4 @@
-"""This node's durable copy of the topology. It never changes to another cluster.
-
-See docs/internals/cluster.md.
-"""
+"""This node's durable copy of the topology, which never changes to another cluster. See docs/internals/cluster.md."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -70,7 +67,7 @@ class TopologyStore:
 
     @property
     def topology(self) -> Topology:
-        """As `current`, for callers that run only after this node has joined a cluster."""
+        """The newest adopted topology, for callers that run only after this node has joined a cluster."""
         assert self._current is not None, "this node belongs to no cluster yet"
         return self._current
 
@@ -101,7 +98,7 @@ class TopologyStore:
 
     @property
     def rebuilt_engine(self) -> RebuiltEngine | None:
-        """None unless this node's engine replaces a lost one.
+        """The record of this node's engine if it replaces a lost one; otherwise None.
 
         If it does, this node may have had replicas that it does not know, and that have voted.
         """
@@ -115,7 +112,7 @@ class TopologyStore:
         await self.join(topology, topology)
 
     async def join(self, first: Topology, topology: Topology) -> None:
-        """As `adopt`. If this node belongs to no cluster yet, epoch 1 (`first`) is stored in the same batch.
+        """Adopt a topology. If this node belongs to no cluster yet, epoch 1 (`first`) is stored in the same batch.
 
         The same batch also creates the initial replicas that epoch 1 assigns to this node. They are created only once,
         and always from epoch 1, even if the node starts when the topology has changed. A node with a rebuilt engine
@@ -188,6 +185,6 @@ class TopologyStore:
 
 
 def stored_topology(engine: Engine, key: bytes) -> Topology | None:
-    """None if there is no record. Raises Damaged, and InvalidTopology if it was written by a newer version."""
+    """The topology under `key`, if any. Raises Damaged, and InvalidTopology if a newer version wrote it."""
     stored = engine.get(key)
     return None if stored is None else Topology.from_json(verify_checksum(stored))

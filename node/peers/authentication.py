@@ -78,7 +78,7 @@ class Authenticator:
         """The largest frame that a peer may send once it is authenticated."""
 
     def check_certificate(self, stream: AcceptedStream, name: str) -> None:
-        """Raises NotAuthenticated if nodes show their certificates, and this one is not for the node with the name."""
+        """With client certificates, check that the caller's is for the node `name`. Raises NotAuthenticated."""
         if self.tls is None or not self.tls.client_auth:
             return
         subject = subject_of_caller(stream.auth_context())
@@ -135,7 +135,7 @@ def split(message: bytes, length: int) -> tuple[bytes, bytes]:
 
 
 def parse_hello(encoded: bytes) -> Hello:
-    """Raises NotAuthenticated."""
+    """Decode a hello. Raises NotAuthenticated."""
     try:
         return Hello.FromString(encoded)
     except DecodeError as error:

@@ -12,7 +12,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from .exchange import Exchange, RequestLost, RequestNotSent
 
 TEST_S = 2.0
-"""A shorter test mistakes a pause of a process for a slow link, and a traffic shaper's burst for a fast one."""
+"""The length of a test. A shorter one takes a paused process for a slow link, and a shaper's burst for a fast one."""
 
 PADDING_BYTES = 64 * KIB
 REQUESTS_IN_FLIGHT = 12
@@ -20,7 +20,7 @@ REQUESTS_IN_FLIGHT = 12
 
 
 def serve_padding(request: Request) -> Reply:
-    """Raises InvalidRequest."""
+    """Acknowledge the padding of a peer's bandwidth test. Raises InvalidRequest if it is too large."""
     if (size := len(request.padding)) > PADDING_BYTES:
         raise too_large(Reason.MESSAGE_TOO_LARGE, "the padding", size, PADDING_BYTES)
     return Reply()

@@ -88,7 +88,7 @@ class DialLog:
         self.refusals = FaultyPeers(warn=warn, name_of=name_of)
 
     def record_failure(self, peer_id: str, kind: str, address: str, error: str, now: float) -> None:
-        """A connection of this kind could not be opened, or has failed."""
+        """Record that a connection of this kind could not be opened, or has failed."""
         peer = self._peers.setdefault(peer_id, FailedConnections())
         error = error[:ERROR_LENGTH_MAX]
         failed_at = peer.by_kind[kind][0] if kind in peer.by_kind else now
@@ -100,7 +100,7 @@ class DialLog:
             self._warn("peer_unreachable", peer=self._name_of(peer_id), **figures)
 
     def record_success(self, peer_id: str, kind: str) -> None:
-        """A connection of this kind is open."""
+        """Record that a connection of this kind is open."""
         peer = self._peers.get(peer_id)
         if peer is None:
             return
@@ -116,5 +116,5 @@ class DialLog:
         self._peers = {peer_id: peer for peer_id, peer in self._peers.items() if peer_id in retained}
 
     def unreachable(self) -> dict[str, Unreachable]:
-        """For each peer the connection that has been down longest."""
+        """The address and error of each peer's connection that has been down longest."""
         return {peer_id: min(peer.by_kind.values(), key=itemgetter(0))[1] for peer_id, peer in self._peers.items()}

@@ -36,7 +36,7 @@ from .transport import Session
 Respond = Callable[[Reply], None]
 SMALL_REPLY_BYTES_MAX = 64 * 1024
 ARRIVAL_CHECK_S = 0.5
-"""A request in overtime fails after this long without more bytes."""
+"""A request that is past its timeout because a frame is arriving fails after this long without more bytes."""
 WORKING_CHECK_S = 0.25
 """How often a slow attempt checks that its node still works. A higher value delays the retry at a new leader."""
 CHECK_INTERVAL_S_MIN = 0.005
@@ -144,7 +144,7 @@ class RequestQueue(SendQueue[Frame]):
         return len(self.requests) + len(self.reads) + len(self.commands) + len(self.replies) + len(self.outcomes)
 
     def take_frame(self) -> Frame:
-        """Replies have priority over requests, because they have been waiting for longer.
+        """Remove the next frame's messages. Replies go before requests, because they have waited longer.
 
         Each packed list has a budget of its own, or a steady load of large writes would leave no room for it.
         """
@@ -202,7 +202,7 @@ class Exchange:
         )
 
     def start(self, server: RequestServer, packed_server: PackedServer | None = None) -> None:
-        """Call this before the first session. The server is built later than this, because it sends requests too."""
+        """Set the servers, before the first session. They are built after the exchange, because they send requests."""
         self._server = server
         self._packed_server = packed_server
 
@@ -239,7 +239,7 @@ class Exchange:
     def read(
         self, peer_id: str, group: int, key: bytes, timeout_s: float, overtime_s: float, is_working: Callable[[], bool]
     ) -> asyncio.Future[Reply | PackedRow]:
-        """As `request`, for a linearizable read of one key. It is packed with others if the peer accepts that."""
+        """Request a linearizable read of one key. It is packed with others if the peer accepts that. See `request`."""
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         read = self._last_id, int((timeout_s + overtime_s) * 1000) or 1, group, key
         if queue.accepts_packed:
@@ -258,7 +258,7 @@ class Exchange:
         overtime_s: float,
         is_working: Callable[[], bool],
     ) -> asyncio.Future[Reply | PackedOutcome]:
-        """As `read`, for one command. It may arrive before or after other requests that were made earlier."""
+        """Send one command, packed if possible. It may overtake earlier requests, or be overtaken. See `request`."""
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         command = self._last_id, int((timeout_s + overtime_s) * 1000) or 1, group, encoded
         if queue.accepts_packed:

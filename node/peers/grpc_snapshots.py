@@ -39,7 +39,7 @@ STATUS_BY_REFUSAL = {
     SnapshotRefusal.VIEW_CLOSED: grpc.StatusCode.NOT_FOUND,
     SnapshotRefusal.DAMAGED: grpc.StatusCode.DATA_LOSS,
 }
-"""gRPC itself uses none of these codes."""
+"""The status with which each refusal is sent. gRPC itself uses none of these codes."""
 
 REFUSAL_BY_STATUS = {status: refusal for refusal, status in STATUS_BY_REFUSAL.items()}
 
@@ -85,7 +85,7 @@ class SnapshotSenders:
             task.cancel()
 
     async def _send(self, chunks: Chunks, stream: AcceptedStream, outgoing: OutgoingSnapshot) -> None:
-        """Raises EngineFailed."""
+        """Write the chunks to the stream, and note in `outgoing` how that ends. Raises EngineFailed."""
         try:
             async with aclosing(chunks):
                 async for chunk in chunks:

@@ -41,7 +41,7 @@ class Incarnations:
     """The incarnation of this process, and the newest accepted one of each peer.
 
     `progress` is the progress of this node's engine. `reported` has the positions that peers have reported.
-    `starts` are the earlier ones on this disk.
+    `starts` are the earlier processes on this disk. An *incarnation* identifies a process by generation and nonce.
     """
 
     def __init__(

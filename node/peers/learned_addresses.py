@@ -17,9 +17,9 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 
 CHECK_INTERVAL_S = 5.0
-"""Between two calls to an IP address at which no node was found, or to which a connection has failed."""
+"""The interval between two calls to an IP address at which no node was found, or a connection has failed."""
 TRUSTED_S = 60.0
-"""Between two calls to an IP address that works."""
+"""The interval between two calls to an IP address that works."""
 IPS_MAX = 4_096
 CHECKS_AT_ONCE_MAX = 16
 
@@ -41,19 +41,19 @@ class LearnedAddresses:
         self._clock = clock
         self._log = log
         self._ips: dict[str, str] = {}
-        """By name."""
+        """The learned IP address of each name."""
         self._checked_at: dict[str, float] = {}
         self._due: dict[str, None] = {}
         self._has_due = asyncio.Event()
         self._failed_ips: dict[str, str] = {}
-        """For each address whose last attempt has failed at a learned IP address: that one."""
+        """The learned IP address at which the last attempt has failed, by advertised address."""
 
     def observe(self, ip: str) -> None:
-        """An authenticated call came from this IP address."""
+        """Record that an authenticated call came from this IP address, and schedule a call back if one is due."""
         self._check_if_older(ip, TRUSTED_S if ip in self._ips.values() else CHECK_INTERVAL_S)
 
     def observe_own(self, ip: str) -> None:
-        """An authenticated call has dialled this IP address of this node. Its own call back proves nothing."""
+        """Record the IP address at which an authenticated caller reached this node. A call back would prove nothing."""
         if self._is_used and is_ip(ip) and ip not in self._due:
             self._ips[self._own_name] = ip
 
@@ -67,7 +67,7 @@ class LearnedAddresses:
         return join_address(ip, address.rpartition(":")[2]) if ip and self._failed_ips.get(address) != ip else address
 
     def record_failure(self, address: str, target: str) -> None:
-        """An attempt at what `target` has returned has failed."""
+        """Record a failed attempt to reach `address` at `target`, so that the next one tries the other way."""
         if target == address:
             self._failed_ips.pop(address, None)
         else:

@@ -1,4 +1,4 @@
-"""Decides whether the link to each peer works: all of its carriers, in both directions.
+"""Decides whether the link to each peer works: heartbeats and both kinds of sessions, in both directions.
 
 Heartbeats alone would make a peer seem alive while its Raft messages or requests do not arrive. So frames are numbered,
 each heartbeat announces the last ones, and the receiver says in its own heartbeats what it misses. Both ends then agree
@@ -55,7 +55,7 @@ class Carrier(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class LinkChanged:
-    """`hold_down_s`: how long the link has to work after its last failure; 0 if none is remembered."""
+    """A link has a new state. `hold_down_s` is how long it must work after its last failure; 0 without one."""
 
     peer_id: str
     state: LinkState
@@ -76,7 +76,7 @@ class FrameNumbers:
     stalled_checks: int = 0
 
     def check(self) -> None:
-        """A session that is behind but delivers frames, or parts of a large one, is only busy."""
+        """Count the checks in which the session is stalled. One that delivers frames, or parts of one, is only busy."""
         progress = self.received + self.bytes_received()
         is_waiting = self.announced > self.received and progress == self.progress_at_check
         self.stalled_checks = self.stalled_checks + 1 if is_waiting or not self.is_open else 0
@@ -95,7 +95,7 @@ class Link:
     """When all carriers began to work; inf if they have not since the last failure, or since the peer's start."""
     failures: int = 0
     frames: int = 0
-    """Those of both sessions in both directions, as of the last round of heartbeats."""
+    """The number of frames of both sessions in both directions, as of the last round of heartbeats."""
     unused_rounds: int = 0
     unheard_rounds: int = 0
     skipped_rounds: int = 0
@@ -109,7 +109,7 @@ class Link:
         return bool(self.offered_rest_in) and self.newest.may_rest
 
     def stays_steady(self, silent_checks_max: int) -> bool:
-        """The usual case, which is cheap to recognise: the link works, has no failure to forget, and misses nothing."""
+        """Whether the link works, has no failure to forget, and misses nothing. This usual case is cheap to test."""
         requests, raft = self.sessions.values()
         is_missing = requests.stalled_checks or raft.stalled_checks or self.silent_checks >= silent_checks_max
         is_reported = self.newest.misses_requests or self.newest.misses_raft

@@ -115,7 +115,7 @@ class PeerChannel:
     def __init__(self, tls: Callable[[], ChannelTls | None]) -> None:
         self._tls = tls
         self._channels: dict[str, grpc.aio.Channel] = {}
-        """By target. There are two while one stream has found the peer at a new address, and the other not yet."""
+        """The channels by target: two while one stream has found the peer at a new address, and the other not yet."""
         self._open_streams: Counter[str] = Counter()
 
     @asynccontextmanager
@@ -541,7 +541,7 @@ class NetworkTransport:
 
     @property
     def _http_client(self) -> ClientSession:
-        """Created at the first use, because it needs a running event loop."""
+        """The client for WebSockets. It is created at the first use, because it needs a running event loop."""
         if self._client is None:
             self._client = make_client_session()
         return self._client
@@ -555,7 +555,7 @@ class NetworkTransport:
         return self._incarnations.complete_hello(hello, peer_id)
 
     def _check_hello(self, hello: Hello, expected_id: str | None) -> None:
-        """Raises HelloRefused unless the hello names a member of this cluster, and this node. Changes nothing."""
+        """Check that the hello names a member of this cluster, and this node. Raises HelloRefused; changes nothing."""
         if not self._cluster_id():
             raise HelloRefused("the node at this address has not joined a cluster yet")
         if hello.cluster_id != self._cluster_id():

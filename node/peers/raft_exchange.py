@@ -50,7 +50,7 @@ class HeartbeatTransport(Protocol):
     """The part of `Transport` that sends heartbeats."""
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
-        """As `Transport.send_heartbeat`."""
+        """Send a heartbeat, unless there is no connection. See `Transport`."""
 
 
 class HeartbeatRider(Protocol):
@@ -60,7 +60,7 @@ class HeartbeatRider(Protocol):
         """Add its fields to a heartbeat that is about to be sent."""
 
     def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
-        """Called before the groups get the heartbeat, and so before it can give them a lease."""
+        """Read its fields from a heartbeat, before the groups get it and so before it can give them a lease."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class RaftExchangeConfig:
 
 
 class QueuedMessage(msgspec.Struct, frozen=True):
-    """`last_received_heartbeat` has the value from when the message was posted."""
+    """An unsent message. `last_received_heartbeat` has the value from when the message was posted."""
 
     message: RaftMessage
     size: int
@@ -89,7 +89,7 @@ class QueuedMessage(msgspec.Struct, frozen=True):
 class RaftQueue(SendQueue[RaftFrame]):
     """The unsent messages of one session.
 
-    They are sent without waiting for more, because a write cycle posts the messages of all groups at once.
+    They are sent without waiting for more, because a group commit posts the messages of all groups at once.
     """
 
     def __init__(self, *, session: Session[RaftFrame], numbers: FrameNumbers, config: RaftExchangeConfig) -> None:
@@ -181,7 +181,7 @@ class RaftExchange:
         queue.put(QueuedMessage(message, size, self._receiver.last_received_heartbeat(peer_id)))
 
     def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
-        """As `post` for each peer and message. But if a session has room, its frame leaves before this returns."""
+        """`post` each message to its peer. If a session has room, its frame leaves before this returns."""
         by_peer: defaultdict[str, list[RaftMessage]] = defaultdict(list)
         for peer_id, message in messages:
             by_peer[peer_id].append(message)
@@ -194,7 +194,7 @@ class RaftExchange:
                 self.post(peer_id, message)
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
-        """As `Transport.send_heartbeat`."""
+        """Let the riders and the links add their fields to a heartbeat, and send it."""
         for rider in self._riders:
             rider.complete_heartbeat(heartbeat)
         self._links.complete_heartbeat(peer_id, heartbeat)

@@ -49,7 +49,7 @@ REASON_BYTES_MAX = 123
 """The space for a reason in a close frame (RFC 6455, section 5.5)."""
 
 OPENED_TRANSPORT: ContextVar[asyncio.Transport | None] = ContextVar("opened_transport")
-"""That of the last handshake which the current task has made."""
+"""The transport of the last handshake that the current task has made."""
 
 PONG_EVERY_BYTES = 256 * 1024
 """A sender's ping waits behind its unsent data, so the receiver sends an unsolicited pong after this many bytes (RFC
@@ -134,7 +134,7 @@ class RaftWebSocket:
         return {"peer_uri": [uri.encode() for uri in uris_in(self._socket.get_extra_info("peercert"))]}
 
     def set_authenticated(self) -> None:
-        """The peer that has opened this WebSocket knows the cluster secret, so it may send large messages."""
+        """Allow large messages, because the peer that opened this WebSocket has proved that it knows the secret."""
         self.incoming.count_max = inf
 
     async def write(self, message: bytes, /) -> None:
@@ -151,7 +151,7 @@ class RaftWebSocket:
         return self._unfinished_write is None and not transport.get_write_buffer_size()
 
     def write_now(self, message: bytes, /) -> None:
-        """`write` for a caller that can't wait. Requires `is_writable`.
+        """Send a message without waiting. Requires `is_writable`.
 
         aiohttp writes only in a coroutine, which ends in its first step unless the message fills the buffer.
         """
@@ -225,7 +225,7 @@ def continued(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[A
 
 
 def frame_bytes_max_for(message_bytes_max: int) -> int:
-    """A frame must hold the largest request or page that the settings allow, beside other messages."""
+    """The limit for frames, which must hold the largest allowed request or page beside other messages."""
     return max(FRAME_BYTES_MAX, 4 * message_bytes_max)
 
 
@@ -238,7 +238,7 @@ def make_client_session() -> ClientSession:
 
 
 async def note_transport(request: ClientRequest, send: ClientHandlerType) -> ClientResponse:
-    """A client's WebSocket does not show its transport, but the response to its handshake does."""
+    """A middleware that notes the transport of a handshake, which aiohttp's client WebSocket does not expose."""
     response = await send(request)
     OPENED_TRANSPORT.set(response.connection and response.connection.transport)
     return response

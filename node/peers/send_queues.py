@@ -49,7 +49,7 @@ class SendQueue(ABC, Generic[FrameKind]):
         await self._has_messages.wait()
 
     async def send_frame(self) -> None:
-        """Raises SessionEnded."""
+        """Send the first messages as one frame. Raises SessionEnded."""
         frame = self.take_frame()
         if not self.unsent():
             self._has_messages.clear()

@@ -34,7 +34,7 @@ STATUS_PREFIX = re.compile(
     r"^(failed to connect to all addresses; last error: )?"
     rf"({'|'.join(code.name for code in grpc.StatusCode)}): (ipv[46]:\S+ )?"
 )
-"""A status code says less than the text after it. Every refused hello has PERMISSION_DENIED, even a harmless one."""
+"""Matches the status code before a message, which says little: even a harmless refusal has PERMISSION_DENIED."""
 
 Message = TypeVar("Message", Frame, RaftFrame, Heartbeat)
 Written_contra = TypeVar("Written_contra", Frame, RaftFrame, Heartbeat, contravariant=True)
@@ -75,7 +75,7 @@ class MessageStream(Generic[Message]):
         self._stream = stream
         self._kind: type[Message] = kind
         self.socket = stream if isinstance(stream, RaftWebSocket) else None
-        """Only a WebSocket can be written to without waiting."""
+        """The stream if it is a WebSocket, which alone can be written to without waiting."""
 
     async def write(self, message: Message, /) -> None:
         await self._stream.write(message.SerializeToString())
@@ -197,7 +197,7 @@ async def read_in_handshake(stream: ByteStream) -> bytes:
 
 
 def describe_error(error: BaseException) -> str:
-    """The error as a text for logs and the cluster status, without the internals of gRPC and aiohttp."""
+    """Describe an error for logs and the cluster status, without the internals of gRPC and aiohttp."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
     if isinstance(error, grpc.aio.AioRpcError):

@@ -73,7 +73,7 @@ class Session(Protocol[FrameKind_contra]):
         """The peer's node id."""
 
     def bytes_received(self) -> int:
-        """Grows while a frame is still arriving. Always 0 if the transport sees only complete frames."""
+        """A count of bytes that grows while a frame is arriving. Always 0 if the transport sees only whole frames."""
 
     async def send(self, frame: FrameKind_contra, /) -> None:
         """Return when the transport has accepted the frame (flow control). Raises SessionEnded."""
@@ -83,7 +83,7 @@ class Session(Protocol[FrameKind_contra]):
         """Whether the transport accepts a frame without waiting. It may always say no."""
 
     def send_now(self, frame: FrameKind_contra, /) -> None:
-        """As `send`. Only right after `is_writable`, and while no `send` is in progress."""
+        """Send a frame without waiting. Allowed only right after `is_writable`, while no `send` is in progress."""
 
     def close(self) -> None:
         """End the session. Its handler is notified soon after this call, not within it."""

@@ -21,7 +21,7 @@ class UnauthenticatedCallers:
         self.total = 0
 
     def record(self, address: str, reason: str) -> None:
-        """A caller at this address was refused."""
+        """Count and log the refusal of a caller at this address."""
         self.total += 1
         host = host_of(address)
         self._limit.log(self._warn, "caller_not_authenticated", host, self._clock.now(), address=host, reason=reason)

@@ -1,4 +1,4 @@
-"""Applies a recovery plan to the data folder of one stopped node: one atomic batch and a sync, then the identity.
+"""Applies a recovery plan to the data directory of a stopped node: one atomic batch and a sync, then the identity.
 
 Applying a plan again is safe, also after a crash at any step: the cluster id in the engine shows whether the batch was
 written. docs/internals/cluster.md lists what is written, and why the surviving nodes then agree.

@@ -1,4 +1,4 @@
-"""Inspects the data folder of a stopped node, and reports the state of each of its replicas. Changes nothing."""
+"""Inspects the data directory of a stopped node, and reports the state of each replica. Changes nothing."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -41,12 +41,12 @@ NO_DATA_LEFT = (
 
 
 class UnusableFolder(Exception):
-    """A data folder that can't be used in a recovery. The message contains its path and the reason."""
+    """A data directory can't be used in a recovery. The message contains its path and the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoppedNode:
-    """A node that is not running: its locked folder, and its open engine."""
+    """A node that is not running: its locked data directory, and its open engine."""
 
     folder: DataFolder
     identity: Identity
@@ -59,7 +59,7 @@ class StoppedNode:
 
 @contextmanager
 def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
-    """Lock the folder and open its engine while the block runs. Raises UnusableFolder."""
+    """Lock the data directory and open its engine while the block runs. Raises UnusableFolder."""
     if not (path / IDENTITY_FILE).is_file():
         raise UnusableFolder(f"{path} is not the data directory of a node: it has no {IDENTITY_FILE}")
     try:
@@ -126,7 +126,7 @@ def _read_topologies(engine: Engine, path: Path) -> tuple[Topology | None, Topol
 
 
 def _read_system_topology(engine: Engine) -> Topology | None:
-    """None if the node has no replica of the system group, or if its row is damaged."""
+    """The topology in the system group's row; None if the node has no such replica, or the row is damaged."""
     try:
         return load_topology(engine)
     except (Damaged, InvalidTopology):
@@ -209,7 +209,7 @@ def inspect_replica(engine: Engine, group: int) -> ReplicaReport:
 
 
 def _read_transactions(engine: Engine, group: int, state: stored.GroupState) -> OpenTransactions:
-    """Raises Damaged."""
+    """The prepared parts, decisions and unique indexes of a replica. Raises Damaged."""
     parts, unique = Parts(group=group, state=state, reader=engine), []
     with suppress(Damaged):  # the replica opens without its catalog, and the other groups have the names too
         unique = [

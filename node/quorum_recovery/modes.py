@@ -1,6 +1,7 @@
 """Gives all groups of a recovered cluster the last mode that any survivor knows, so that a standby stays one.
 
-A group may have missed a change of the mode, or restart empty. See docs/internals/backup.md.
+The *mode* says whether a cluster is writable, frozen or a standby, and its `step` orders the changes. A group may have
+missed a change, or restart empty. See docs/internals/backup.md.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,7 +19,7 @@ from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ModeReport
 
 STEP_INCREASE = 2**32
-"""No unapplied command has the step after the new one, and no lost node has given it to a ticket or a batch."""
+"""Added to the step, so that no unapplied command has the next one, and no lost node gave it to a ticket or batch."""
 
 
 def last_mode(engine: Engine, group: int, state: GroupState) -> ModeReport:
@@ -49,7 +50,7 @@ def _logged_modes(engine: Engine, group: int, first: int) -> Iterator[GroupMode]
 
 
 def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None:
-    """A partition logs only what the system group has committed, so any replica is a witness."""
+    """The mode for all groups; None if it never changed. Any replica can tell, as it logs only committed modes."""
 
     def age(mode: ModeReport) -> tuple[bool, int]:
         return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step

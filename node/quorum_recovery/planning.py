@@ -77,7 +77,7 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
 
 
 def _recovered_node(node: NodeRecord, lost: Sequence[NodeRecord], groups: Sequence[GroupPlan]) -> NodeRecord:
-    """A VACATED node on which a group continues is relied on again: there may be no other one to witness its return."""
+    """A node's new record. A VACATED node that a group continues on becomes NORMAL: none may witness its return."""
     if node in lost:
         return replace(node, state=NodeState.REMOVED)
     if node.state is NodeState.VACATED and any(node.id in group.targets for group in groups):
@@ -233,7 +233,7 @@ def safe_voters(
 
 
 def _limit_system_voters(configuration: Configuration, replicas: Replicas) -> Configuration:
-    """The same members with 1, 3 or 5 voters. The other voters become learners."""
+    """Reduce the system group to 1, 3 or 5 voters. The other voters become learners."""
     voters = configuration.voters
     if len(voters) in SYSTEM_VOTER_COUNTS:
         return configuration

@@ -76,7 +76,7 @@ class ReplicaReport:
     data_loss: str = ""
     transactions: OpenTransactions = field(default_factory=OpenTransactions)
     mode: ModeReport = ModeReport()
-    """The last one in its state and its log."""
+    """The last mode in the replica's state and log."""
 
     @property
     def log_position(self) -> tuple[int, int]:
@@ -107,11 +107,11 @@ class NodeReport:
     replicas: tuple[ReplicaReport, ...]
     data_loss: str = ""
     has_modes: bool = False
-    """False if version 0.3.0 has made it, which would not apply the mode of a plan either."""
+    """False if version 0.3.0 has made the report. That version would not apply the mode of a plan either."""
 
     @property
     def fingerprint(self) -> str:
-        """Changes whenever the node has run, or a recovery has changed it. Earlier releases compute the same."""
+        """A checksum that changes whenever the node has run or was recovered. Earlier releases compute the same."""
         of_replicas = {"transactions": True, "mode": True, "configuration": {"outgoing"}}
         later_fields: dict[str, Any] = {"has_modes": True, "replicas": {"__all__": of_replicas}}
         return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json", exclude=later_fields))

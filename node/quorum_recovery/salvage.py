@@ -36,7 +36,7 @@ def salvaged_records(engine: Engine, group: int, on_damage: Callable[[bytes], No
 
 
 def is_whole(engine: Engine, group: int) -> bool:
-    """False if the replica may have been receiving a copy, or deleting its rows."""
+    """Whether the replica has all its rows. False if it may have been receiving a snapshot, or deleting them."""
     with suppress(Damaged):
         record = load_replica_record(engine, group)
         if record is not None and record.status in (HEALTHY, DAMAGED):
@@ -48,7 +48,7 @@ def is_whole(engine: Engine, group: int) -> bool:
 
 
 def last_log_time_ms(engine: Engine, group: int) -> int:
-    """By the state and the log, either of which may be damaged. Too early a time only makes records last longer."""
+    """The last log time in the state or the log, either of which may be damaged. Too early only extends TTLs."""
     times = [0]
     with suppress(Damaged):
         times.append(load_state(engine, group).log_time_ms)

@@ -1,4 +1,4 @@
-"""Overrules the claim of other nodes that a data folder is outdated.
+"""Overrules the claim of other nodes that a data directory is outdated.
 
 See docs/operate/troubleshoot.md, "Peers reject the current directory".
 
@@ -18,7 +18,7 @@ async def trust_folder(node: StoppedNode, claimed_generation: int, random_bits: 
     """Give the node a generation and an engine id above all of `claimed_generation`. Its replicas stay as they are.
 
     After a crash between the two last steps the engine counts as lost, and is rebuilt. Raises UnusableFolder if the
-    folder itself shows a loss, FolderError, EngineFailed and OSError.
+    directory itself shows a loss, FolderError, EngineFailed and OSError.
     """
     if node.data_loss:
         raise UnusableFolder(f"nothing was changed: the engine of {node.folder.path} has lost data: {node.data_loss}")

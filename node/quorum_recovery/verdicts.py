@@ -111,7 +111,7 @@ def summarize(plan: RecoveryPlan) -> list[str]:
 
 
 def explain_vacated(plan: RecoveryPlan) -> Iterator[str]:
-    """The cluster has been healthy without a vacated node, so its copies may lack far more than the latest writes."""
+    """Warn of partitions that continue from a vacated node, whose replicas may lack far more than recent writes."""
     uncertain = [group for group in plan.groups if group.verdict is GroupVerdict.UNCERTAIN]
     partitions = Counter(group.best_node for group in uncertain if group.group != SYSTEM_GROUP)
     for node_id in plan.vacated_nodes:

@@ -14,10 +14,10 @@ WINDOW_MESSAGES = 16
 """Full messages in flight, which are a quarter of the smallest queue of a session. More cost the peer memory."""
 
 MESSAGE_SHARE_MIN = 1 / 8
-"""What a small message counts, so that there are few to look through."""
+"""The least that a message counts in the window, so that the list of messages in flight stays short."""
 
 UNANSWERED_S_MAX = 10.0
-"""A message counts no longer, because a replica that was lost or removed never answers."""
+"""How long an unanswered message counts as in flight. A replica that was lost or removed never answers."""
 
 PLACE_KEPT_S = 1.0
 """A group that has not asked for this long loses its place in the line. One that waits asks at each tick."""
@@ -30,14 +30,14 @@ PACED_S = 2.0
 """How long the pacing lasts. The peer needs about as long to work off a full window."""
 
 PACED_SPEED = 1.5
-"""Relative to new writes. A paced member costs little more than any follower, and needs twice its absence."""
+"""A paced member's speed relative to new writes. It costs little more than a follower, and needs twice its absence."""
 
 EXTRA_INTERVAL_S = 2.0
 """A paced peer gets one extra message in this time, so that groups without writes catch up too."""
 
 
 class SentMessage(NamedTuple):
-    """`share` is its size relative to a full message."""
+    """A message of entries read from storage. `share` is its size relative to a full message."""
 
     group: int
     progress: Progress
@@ -51,7 +51,7 @@ class SentMessage(NamedTuple):
 
 
 class CatchUpWindow:
-    """The groups take turns, so that one which lacks little does not wait until a long log is sent."""
+    """The messages in flight to one peer. Groups take turns, so that a long log does not hold up a short one."""
 
     def __init__(self) -> None:
         self._sent: list[SentMessage] = []
@@ -93,6 +93,6 @@ class CatchUpWindow:
         self._sent.append(SentMessage(group, progress, last_index, share, now))
 
     def forget(self, group: int) -> None:
-        """The group has another leader now, so no acknowledgement will be noted."""
+        """Drops the messages of a group that this node no longer leads, whose acknowledgements will not be noted."""
         self._line.pop(group, None)
         self._sent = [each for each in self._sent if each.group != group]

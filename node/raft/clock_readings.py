@@ -1,4 +1,4 @@
-"""Log times that are in no log entry, as heartbeats, votes and a node's storage carry them.
+"""Encodes *clock readings*: log times that are in no log entry, but in heartbeats, votes and a node's storage.
 
 A reading names the last entry of the log from which it was counted, and is valid only for a log that ends with the same
 entry. So log time never advances by more than the time between two entries. See docs/internals/consensus.md#log-time.
@@ -22,7 +22,7 @@ def encode_readings(readings: Iterable[ClockReading]) -> bytes:
 
 
 def decode_readings(encoded: bytes) -> list[ClockReading]:
-    """Raises ValueError.
+    """The inverse of `encode_readings`. Raises ValueError.
 
     >>> decode_readings(encode_readings([(1, 7, 2, 5_000)]))
     [(1, 7, 2, 5000)]

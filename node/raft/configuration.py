@@ -113,7 +113,7 @@ class Configuration:
         return len(set(self.voters) ^ set(previous.voters)) <= 1
 
     def with_change(self, change: VoterChange) -> "Configuration":
-        """The result is joint if more than one voter differs."""
+        """The configuration after a change. It is joint if more than one voter differs."""
         after = self
         for node_id in change.promoted:
             after = after.with_promoted(self.members[node_id])
@@ -175,6 +175,6 @@ def decode_replicas(members: Iterable[stored.Member]) -> tuple[ReplicaDescriptor
 
 
 def is_quorum(counts: Callable[[str], bool], voters: Iterable[str], outgoing: Iterable[str] = ()) -> bool:
-    """`Configuration.has_quorum` for a caller that knows only the nodes of the voters."""
+    """Whether the nodes that count are a quorum, for a caller that knows only the node ids of the voters."""
     incoming, leaving = (tuple(ReplicaDescriptor(node, 0) for node in half) for half in (voters, outgoing))
     return Configuration(incoming, outgoing=leaving).has_quorum(counts)

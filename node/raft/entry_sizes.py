@@ -8,7 +8,7 @@ EXACT_SPANS = 256
 """The newest spans, which are never merged."""
 
 MERGED_SHARE = 64
-"""A merged span has at most this part of the entries and of their bytes. So at most four times as many remain."""
+"""A merged span has at most 1/64 of the entries and of their bytes, so at most 4 * 64 merged spans remain."""
 
 
 class EntrySizes:

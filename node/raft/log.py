@@ -35,7 +35,7 @@ def new_entry(index: int, content: LogEntry) -> Entry:
 
 
 def decode_entry(index: int, encoded: bytes) -> Entry:
-    """Raises DecodeError."""
+    """Decodes an entry as it is sent. Raises DecodeError."""
     content = LogEntry.FromString(encoded)
     return Entry(index, content.term, encoded, content)
 
@@ -93,7 +93,7 @@ class Log:
         self.summarized_index = summarized_index
         """A start reads the stored entries from here on."""
         self.appended_bytes = 0
-        """Since this process opened the log."""
+        """The bytes of all entries appended since this process opened the log."""
         self._truncated = range(0)
         """Indexes of truncated entries that storage still contains."""
 
@@ -173,7 +173,7 @@ class Log:
         return entries, truncated
 
     def persisted(self, index: int, term: int) -> None:
-        """What storage had when this entry was the last one is synced.
+        """Records that storage has synced the log as it was when this entry was the last one.
 
         If the log still has this entry, all entries before it are durable, too (log matching, section 3.5). If it was
         replaced in the meantime, the new entries are not durable yet.
@@ -281,7 +281,7 @@ class Log:
             self.compacted_bytes = None
 
     def deleted_before(self, index: int) -> None:
-        """Storage has deleted the compacted entries before `index`."""
+        """Records that storage has deleted the compacted entries before `index`."""
         self.compacted = range(index, self.first_index)
         self.compacted_bytes = None if self.compacted else 0
 

@@ -20,7 +20,7 @@ GAIN_TIMEOUT_S = 30.0
 
 @dataclass(slots=True)
 class Gain:
-    """A member is *gaining* `until` some time after it has come closer to the end of the log than before."""
+    """Tracks whether a member is catching up: its lag has reached a new minimum within `GAIN_TIMEOUT_S`."""
 
     lag_min: float = 0
     until: float = -inf
@@ -34,7 +34,7 @@ class Gain:
 
 @dataclass(slots=True)
 class Progress:
-    """The state of one member.
+    """What a leader knows of one member's log, and what it has sent to the member.
 
     While `is_probing`, the leader does not know up to where the logs match. It sends one message at a time to find out
     (section 3.5). Otherwise it sends messages without waiting for responses, because a session delivers all of them in
@@ -90,7 +90,7 @@ class Progress:
         return self.is_lost or self.needs_snapshot or self.match < first_index
 
     def observe_gain(self, last_index: int, away_s_max: float, now: float) -> None:
-        """A member that begins to get entries counts as gaining. One that gets none stops within `away_s_max`."""
+        """Updates `gain`. A member that begins to get entries is gaining. One without stops within `away_s_max`."""
         if self.support_epoch and not (self.needs_snapshot or self.is_disk_full):
             self.gain.observe(last_index - self.match, now)
         else:

@@ -4,7 +4,7 @@ The rules are those of Ongaro's dissertation ("Consensus: Bridging Theory and Pr
 sections). Store liveness, leases and restarts are described in docs/internals/consensus.md.
 
 Each method that handles an event returns a `Ready`: what the caller must carry out now, or None if there is nothing. A
-write cycle of the caller calls `write`, stores the `Writes`, syncs, and calls `persisted`. Messages that depend on the
+group commit of the caller calls `write`, stores the `Writes`, syncs, and calls `persisted`. Messages that depend on the
 sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 """
 
@@ -73,8 +73,9 @@ TRANSFER_TIMEOUT_S = 0.5
 """If the target of a transfer is not the leader by then, the leader accepts commands again, or steps down."""
 
 BUSY_FACTOR = 3
-"""A change of leader that is under way gets so many times its timeouts if nodes are slow. Their responses wait for the
-CPU as they do for syncs, and starting over would only leave the group without a leader for longer."""
+"""A change of leader in progress gets this multiple of its timeouts if nodes are slow. Their responses wait for the CPU
+as they do for syncs, and starting over would only leave the group without a leader for longer.
+"""
 
 HANDOVER_TIMEOUT_S = 5.0
 """How long a leader that a joint configuration removes waits for a transfer. Then it leaves, and the others elect."""
@@ -376,7 +377,7 @@ class Replica(Generic[Pending]):
         self._append_new(LogEntry(commands=commands), now)
 
     def persisted(self, writes: Writes, now: float) -> Ready[Pending] | None:
-        """These writes are synced. The result has the messages that waited for it."""
+        """Records that `writes` are synced. The result has the messages that waited for the sync."""
         self.log.persisted(writes.last_index, writes.last_term)
         self._ready.messages += writes.messages
         if self.role is ReplicaRole.CANDIDATE and writes.term == self.term:
@@ -389,7 +390,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def _may_commit_by_own_copy(self, state: LeaderState[Pending]) -> bool:
-        """False in the usual case: the leader's sync ends first, and a majority needs another member."""
+        """Whether the leader's own sync may commit entries. Usually it ends first, and a majority needs another."""
         for progress in state.progress.values():
             if progress.match > self.commit_index:
                 return True
@@ -409,7 +410,7 @@ class Replica(Generic[Pending]):
         return [CommittedEntry(entry, self._appended.pop(entry.index, ())) for entry in entries]
 
     def applied(self, index: int, now: float) -> Ready[Pending] | None:
-        """The state machine has applied all entries up to `index`."""
+        """Records that the state machine has applied all entries up to `index`."""
         assert self.applied_index <= index, "the applied index went back"
         assert index <= self._taken_index <= self.commit_index, "an entry was applied that is not committed and stored"
         self.applied_index = index
@@ -420,7 +421,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def compactable_index(self) -> int:
-        """The log can be compacted up to here, because no member will ask for these entries."""
+        """The index up to which the log can be compacted, because no member will ask for these entries."""
         return min(self.applied_index, self.replicated_index)
 
     def limit_log(self, retention: Retention, room: LogRoom, now: float) -> None:
@@ -440,7 +441,7 @@ class Replica(Generic[Pending]):
     # Rows and snapshots
 
     def invalidate_rows(self) -> Ready[Pending] | None:
-        """The rows can't be used any longer. Log and vote remain. The replica applies and serves nothing from now on.
+        """Marks the rows as unusable. Log and vote remain. The replica applies and serves nothing from now on.
 
         If it is the leader, the caller should transfer the leadership. Entries that it has appended may be committed.
         """
@@ -484,7 +485,7 @@ class Replica(Generic[Pending]):
         if not keeps_later:
             self._log_clock.observe(snapshot.log_time_ms)
         self._leader_first_index = 0
-        self._hard_state_changed = True  # the next write cycle then syncs, and the response waits for it
+        self._hard_state_changed = True  # the next group commit then syncs, and the response waits for it
         self._report_snapshot_need()
         return self._take_ready()
 
@@ -545,7 +546,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def session_changed(self, node: str, now: float) -> None:
-        """The session with a node has begun or ended, so messages in flight may be lost."""
+        """Handles the beginning or end of a session with a node, after which messages in flight may be lost."""
         self._quiet_until = -inf
         state = self.leader_state
         if state is not None:
@@ -558,7 +559,7 @@ class Replica(Generic[Pending]):
             self._reset_election_timer(now)  # another voter may be reachable now
 
     def peer_restarted(self, node: str, now: float) -> None:
-        """Another node has restarted, so it is not the leader any longer. The next event reports this."""
+        """Forgets the leader if it was on the node that has restarted. The next event reports this."""
         if self.leader == node:
             self._quiet_until = -inf
             self._forget_leader(now)
@@ -618,7 +619,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def _check_configurations(self, message: RaftMessage, entries: Sequence[Entry]) -> None:
-        """Raises InvalidMessage if an entry that would be accepted changes the voters unsafely (chapter 4)."""
+        """Checks that no entry to be accepted changes the voters unsafely (chapter 4). Raises InvalidMessage."""
         previous = None
         for entry in entries:
             if entry.content.HasField("configuration") and entry.index > self.commit_index:
@@ -781,7 +782,7 @@ class Replica(Generic[Pending]):
         self._campaign_at = now + rank * RANK_DELAY_S * factor + self._rng.uniform(0, ELECTION_JITTER_S) * factor
 
     def _campaign_delay_s(self) -> float:
-        """A delay, not a ban: a replica with bad links may be the only one that can win."""
+        """The extra wait before a campaign with bad links. It is no ban: this replica may be the only one to win."""
         is_steady = self._has_quorum_without(self.support.unsteady_links)
         return 0.0 if is_steady else UNSTEADY_DELAY_S * self.support.timeout_factor
 
@@ -1082,7 +1083,7 @@ class Replica(Generic[Pending]):
         self._advance_membership(state, now)
 
     def _is_overdue(self, transfer: LeadershipTransfer, now: float) -> bool:
-        """A target that can't be reached, or stores nothing, loses the time that it has got for being slow."""
+        """Whether a transfer has timed out. An unreachable or stalled target loses the extra time for being slow."""
         if transfer.target in self.support.broken_links or transfer.target in self.support.stalled_disks:
             transfer.deadline = min(transfer.deadline, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
         return now >= transfer.deadline
@@ -1244,7 +1245,7 @@ class Replica(Generic[Pending]):
             )
 
     def _send_append(self, node: str, progress: Progress, append: tuple[RaftMessage, int, int], now: float) -> None:
-        """The message was made in this event, so it has the present commit index and replicated index."""
+        """Sends an APPEND that was made in this event, and so has the present commit index and replicated index."""
         message, last_index, size = append
         progress.sent_entries(last_index, size, self.commit_index, now)
         progress.sent_replicated_index = self.replicated_index
@@ -1381,7 +1382,7 @@ class Replica(Generic[Pending]):
     # Members (section 4)
 
     def record_snapshot_progress(self, node: str, index: int, now: float) -> None:
-        """A snapshot of `index` is being sent to a member. If this replica leads, it keeps the later entries for it."""
+        """Records that a member is receiving a snapshot of `index`. A leader keeps the later entries for it."""
         progress = self._progress_of(node)
         if progress is not None:
             progress.pending_snapshot_index = index
@@ -1522,7 +1523,7 @@ class Replica(Generic[Pending]):
                 self._append_configuration(configuration.with_change(change), self.configuration_index, now)
 
     def _leave_joint(self, state: LeaderState[Pending], now: float) -> None:
-        """Every leader that finds a committed joint configuration ends it, whoever began it (section 4.3)."""
+        """Ends a committed joint configuration. Every leader does so, whoever began it (section 4.3)."""
         remaining = self.configuration.without_outgoing()
         if not remaining.has_quorum(lambda node: self.is_in_step(node, now)):
             return  # a leaving voter may have one of the last copies of the rows

@@ -22,13 +22,13 @@ class LogRoom(NamedTuple):
 
 
 class Retention:
-    """What a replica has observed since its log has exceeded its bounds."""
+    """Chooses where to compact one long log, from what the replica has observed since it exceeded its bounds."""
 
     def __init__(self) -> None:
         self._applied: list[tuple[float, int]] = []
         """Moments with the applied index. Only the first one may be older than `recent_s`."""
         self._slowest = Gain()
-        """Of the replicated index. It stands for the members whose positions this replica does not know."""
+        """The gain of the replicated index. It stands for the members whose positions this replica does not know."""
 
     def needed_after(
         self,

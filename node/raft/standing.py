@@ -1,4 +1,4 @@
-"""The terms of the rule for a *working* replica: one that votes, has a working disk, and has caught up.
+"""Defines a *working* replica: one that votes, has a working disk, and has caught up.
 
 Only such a replica can stand in for a failed one. `Replica.standing_of` applies the rule for the cluster's health, the
 probes, the metrics and membership changes. See docs/internals/consensus.md, "Working replicas".
@@ -52,7 +52,7 @@ class LagClock:
             self._pacing_ends_at = None
 
     def allows_pacing(self, now: float) -> bool:
-        """The first call starts the time limit. The pace follows new writes, so a past burst could take hours."""
+        """Whether the member may still be paced. The first call starts the limit, or a past burst could take hours."""
         if self._pacing_ends_at is None:
             self._pacing_ends_at = now + max(PACING_ALLOWED_S_MIN, 2 * (now - self.behind_since))
         return now < self._pacing_ends_at

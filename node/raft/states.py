@@ -89,7 +89,7 @@ class LogBounds:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaConfig:
-    """`uses_leases`: if False, every read asks a majority. Needed where a hypervisor can stop the clock."""
+    """The settings of a replica. Without `uses_leases` every read asks a majority, for clocks that can stop."""
 
     uses_leases: bool = True
     log_bounds: LogBounds = field(default_factory=LogBounds)
@@ -199,7 +199,7 @@ class StalenessBound:
     """Commit indexes that are not applied yet, and their moments."""
 
     def record(self, commit: int, moment: float, applied_index: int) -> None:
-        """The leader's commit index was current at this moment, or later."""
+        """Records that the leader's commit index was current at `moment`, or later."""
         if commit <= applied_index:  # as with each heartbeat in an idle group
             if self.applied_as_of is None or moment > self.applied_as_of:
                 self.applied_as_of = moment

@@ -51,7 +51,7 @@ SENT_HEARTBEATS_MAX = 64
 EPOCH_BITS = 32
 
 ASSUMED_BYTES_PER_S = 800_000
-"""The required minimum of 10 Mbit/s carries this with room to spare, so it needs no test."""
+"""An offer up to this rate needs no link test: the required minimum of 10 Mbit/s carries it with room to spare."""
 
 
 LATE_S_MIN = 0.15
@@ -161,7 +161,7 @@ class Patience:
         self._until = -inf
 
     def record_delay(self, late_s: float, now: float) -> None:
-        """A timer has fired this much too late."""
+        """Records that a timer has fired `late_s` too late."""
         if late_s >= LATE_S_MIN:
             self._until = max(self._until, now + min(PATIENT_S_MAX, ROUND_TRIP_S + 2 * late_s))
 
@@ -202,13 +202,13 @@ class Support:
         """The peers whose newest heartbeats say that their clocks may stop."""
         self.patience = Patience()
         self.catch_up_windows: defaultdict[str, CatchUpWindow] = defaultdict(CatchUpWindow)
-        """By peer. All replicas of this node share them."""
+        """The flow control for catching up, by peer. All replicas of this node share it."""
         self.is_disk_full = False
         """Whether the disk of this node has less free space than its reserve."""
         self.full_disks: set[str] = set()
         """The peers whose newest heartbeats say that their disks are full."""
         self.disk_room = UNKNOWN_ROOM
-        """Of this node, while its disk is full."""
+        """The space that is left on this node's disk while it is full."""
         self._disk_rooms: dict[str, DiskRoom] = {}
         self.is_disk_stalled = False
         """Whether the disk of this node stores nothing (replication/disk_health.py)."""
@@ -223,7 +223,7 @@ class Support:
         self.usual_sync_s = 0.0
         """How long a sync of this node takes; 0 if that is unknown."""
         self.usual_syncs_s: dict[str, float] = {}
-        """The same for the peers whose newest heartbeats tell it."""
+        """How long a sync takes on each peer whose newest heartbeat reports it."""
 
     def make_heartbeat(self, peer: str, now: float) -> Heartbeat:
         """The next heartbeat for a peer. The caller adds what does not concern support."""

@@ -117,7 +117,7 @@ def check_content(index: int, content: LogEntry) -> None:
 
 
 def check_configuration(index: int, configuration: Configuration) -> None:
-    """A configuration has at least one voter, and each node at most once (section 4.1). Raises InvalidMessage."""
+    """Checks for at least one voter, and for each node at most once (section 4.1). Raises InvalidMessage."""
     outgoing = configuration.outgoing
     if len(outgoing) > MEMBERS_MAX or len({member.node_id for member in outgoing}) < len(outgoing):
         raise InvalidMessage(f"the configuration of entry {index} has invalid outgoing voters")

@@ -68,7 +68,7 @@ class AdminCommands:
     async def execute(
         self, request: cluster_pb2.ChangeRequest, deadline: float, author: Author | None = None
     ) -> cluster_pb2.ChangeResponse:
-        """Have the leader of the system group execute a request, if its author still has the right.
+        """Have the leader of the system group execute a request, if its author still has the permission.
 
         Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
@@ -173,7 +173,7 @@ def allowed_for(author: Author | None, topology: Topology) -> Topology:
 
 
 def check_dead(name: str, member: Member | None) -> None:
-    """Raises ChangeRefused if gossip on this node reports the node as ALIVE or SUSPECT."""
+    """Check that gossip on this node reports the node as neither ALIVE nor SUSPECT. Raises ChangeRefused."""
     if member is None or not member.is_reachable:
         return
     if member.state is MemberState.SUSPECT:
@@ -184,7 +184,7 @@ def check_dead(name: str, member: Member | None) -> None:
 
 
 def check_back(name: str, member: Member | None) -> None:
-    """Raises ChangeRefused if a VACATED node is still dead: the moves to it would never end."""
+    """Check that a VACATED node is reachable again, or the moves to it would never end. Raises ChangeRefused."""
     if member is None or not member.is_reachable:
         raise changes.TopologyChangeRefused(
             f"node {name} is dead or its disk is stalled: it gets replicas again when it recovers"
@@ -192,7 +192,7 @@ def check_back(name: str, member: Member | None) -> None:
 
 
 def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
-    """Raises Unsupported below HEALING_LEVEL, and InvalidRequest for an unknown node or host."""
+    """Set the healing delay or a maintenance. Raises Unsupported, or InvalidRequest for an unknown node or host."""
     if topology.feature_level < HEALING_LEVEL:
         raise not_enabled(HEALING_LEVEL, topology.feature_level)
     if operation.HasField("heal_after_s"):
@@ -203,7 +203,7 @@ def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) 
 
 
 def nodes_on_host(topology: Topology, host: str) -> list[NodeRecord]:
-    """Raises InvalidRequest (NODE_UNKNOWN) if there is none."""
+    """The nodes on a host. Raises InvalidRequest (NODE_UNKNOWN) if there is none."""
     members = [node for node in topology.nodes if node.state is not NodeState.REMOVED]
     nodes = [node for node in members if node.host == host]
     if not nodes:
@@ -228,7 +228,7 @@ def is_removed(topology: Topology, name: str) -> bool:
 
 
 def node_named(topology: Topology, name: str) -> NodeRecord:
-    """Raises InvalidRequest (NODE_UNKNOWN) if there is no node with this name."""
+    """The node with this name. Raises InvalidRequest (NODE_UNKNOWN) if there is none."""
     node = topology.node_by_name(name)
     if node is None:
         names = ", ".join(sorted(node.name for node in topology.nodes if node.state is not NodeState.REMOVED))

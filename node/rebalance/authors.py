@@ -1,6 +1,6 @@
 """Checks the author of a change again, on the leader of the system group, against the rules that it is committed on.
 
-The node that the client has called may have missed a revocation. A change must not turn that into a lasting right.
+The node that the client has called may have missed a revocation. A change must not turn that into a lasting permission.
 """
 
 from ...api.errors import Reason, error_for
@@ -9,7 +9,7 @@ from ...ring.access import AccessRules, Right
 
 
 def check_author(author: Author | None, right: Right, rules: AccessRules, subject: bytes = b"") -> None:
-    """Raises AccessDenied unless the author has the right, for `subject` if it concerns keys.
+    """Check that the author has the permission, for `subject` if it concerns keys. Raises AccessDenied.
 
     There is no author if a node has made the change itself, or if a node of release 8549a2d has forwarded it.
     """

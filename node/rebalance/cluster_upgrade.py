@@ -20,7 +20,7 @@ from .topology_changes import TopologyChanges
 
 
 class ClusterUpgrade:
-    """`members` are the nodes that gossip knows, including this one."""
+    """Executes `ringhold cluster upgrade`. `members` returns the nodes that gossip knows, including this one."""
 
     def __init__(
         self,

@@ -19,7 +19,7 @@ COMMAND_S_MAX = 5.0
 """The deadline of one attempt to change the state of this node."""
 
 RETRY_S = 0.5
-"""Between two attempts, and between two requests for the topology: other nodes send nothing to a REMOVED node."""
+"""The pause between attempts, and between requests for the topology: no node sends it to a REMOVED one."""
 
 
 class Decommission:

@@ -31,7 +31,7 @@ PAUSE_S_MAX = 30.0
 
 
 class Healer:
-    """It keeps nothing that the next leader would need. While no node is dead or returning, it sends nothing."""
+    """Runs the rounds of healing while a node is dead or returning. It keeps nothing that the next leader needs."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class Healer:
                 self._warn("healing_blocked", nodes=names(wait.nodes), reason=reason.value, cause=cause)
 
     async def _commit(self, before: Topology, decision: Decision) -> None:
-        """The evidence holds for one epoch. If an operator has begun a maintenance meanwhile, nothing is committed."""
+        """Commit a decision, unless the epoch has changed meanwhile, for example because a maintenance has begun."""
         try:
             based_on, committed = await self._topology_changes.commit(
                 lambda topology: decision.after if topology.epoch == before.epoch else topology

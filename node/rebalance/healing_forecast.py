@@ -52,7 +52,7 @@ class HealingForecast:
             worked_s = await self._run_round()
 
     async def _run_round(self) -> float:
-        """Returns how long the placements took to compute."""
+        """Update `shortage`. Returns how long the placements took to compute."""
         topology = self._topology_changes.topology
         if topology is None or not self._topology_changes.is_leader or not await self._may_be_short(topology):
             self.shortage = ""
@@ -68,7 +68,7 @@ class HealingForecast:
         return self._clock.now() - began_at
 
     async def _may_be_short(self, topology: Topology) -> bool:
-        """A cheap test, which saves a cluster with ample space from sampling its records."""
+        """Whether space may be short: a cheap test that saves a cluster with ample space from sampling its records."""
         nodes = holders(topology)
         if not topology.healing.after_s or not topology.is_settled or len(nodes) <= topology.replication_factor:
             return False

@@ -1,4 +1,4 @@
-"""Decides whether dead nodes are vacated, and whether vacated ones get their share back: a pure function.
+"""Decides whether dead nodes are vacated, and whether vacated ones get replicas again: a pure function.
 
 Moves are safe whatever their reason, so a wrong decision loses no data. These rules keep the cluster from copying in
 vain, from filling its disks, and from giving up the spread of its replicas. See docs/internals/cluster.md, "Healing".
@@ -39,7 +39,7 @@ NAMES_SHOWN_MAX = 8
 
 
 class WaitReason(StrEnum):
-    """See `HealingWait` in api/proto/ringhold/v1/cluster.proto, and docs/operate/troubleshoot.md."""
+    """Why healing waits. See `HealingWait` in cluster.proto, and docs/operate/troubleshoot.md."""
 
     NOT_DUE = "NOT_DUE"
     OFF = "OFF"
@@ -64,7 +64,7 @@ BLOCKING_REASONS = (
     WaitReason.TOO_FEW_HOSTS,
     WaitReason.NO_ROOM,
 )
-"""Those that do not pass by themselves, and that no operator has chosen."""
+"""The reasons that do not pass by themselves, and that no operator has chosen."""
 
 
 class Obstacle(NamedTuple):
@@ -81,7 +81,7 @@ class Wait:
     nodes: Sequence[NodeRecord]
     obstacle: Obstacle
     remaining_s: float | None = None
-    """None if no time is running."""
+    """The time until the change is due; None if no time is running."""
 
     @property
     def is_blocked(self) -> bool:
@@ -96,7 +96,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """`after` is the next epoch, or the present topology if nothing is to be committed."""
+    """The result of one round. `after` is the next topology, or the present one if nothing is to be committed."""
 
     after: Topology
     waits: Sequence[Wait] = ()
@@ -137,11 +137,11 @@ class Evidence:
         return 2 * len(self.silent) < len(self.present)
 
     def silent_s(self, node: NodeRecord) -> float:
-        """For how long a majority of the present nodes has heard nothing of the node."""
+        """The seconds for which a majority of the present nodes has heard nothing of the node."""
         return self._agreed_s({by: each.silent_ms.get(node.id, 0) for by, each in self.witnesses.items()})
 
     def alive_s(self, node: NodeRecord) -> float:
-        """For how long a majority of the present nodes has seen the same process of the node."""
+        """The seconds for which a majority of the present nodes has seen the same process of the node."""
         return self._agreed_s({by: each.alive_ms.get(node.id, 0) for by, each in self.witnesses.items()})
 
     def _agreed_s(self, milliseconds: Mapping[str, int]) -> float:
@@ -150,7 +150,7 @@ class Evidence:
 
 
 def decide(evidence: Evidence) -> Decision:
-    """At most one change: nodes that are back come first, because they make room for the replicas of dead ones.
+    """Choose at most one change. Returned nodes come first, because they make room for the replicas of dead ones.
 
     Raises TopologyChangeRefused and InvalidTopology if no valid topology has the change.
     """
@@ -300,7 +300,7 @@ def no_room(nodes: Sequence[NodeRecord]) -> Obstacle:
 
 
 def spread_obstacle(before: Topology, after: Topology) -> Obstacle | None:
-    """Whether a group would have fewer replicas, or have them on fewer hosts or in fewer zones.
+    """The obstacle if a group would have fewer replicas, or have them on fewer hosts or in fewer zones.
 
     Such a group would no longer survive the loss of a host or zone after the dead node has returned, until all has
     moved back. And two replicas on one host do not help against the failure that is most likely to come next.
@@ -329,7 +329,7 @@ def overfilled_nodes(evidence: Evidence, after: Topology) -> list[NodeRecord]:
 
 
 def decide_about_returned(evidence: Evidence, *, are_needed: bool) -> Decision:
-    """If the nodes `are_needed` for the replicas of a dead one, it does not count how often they were vacated."""
+    """Decide which vacated nodes get replicas again. If they `are_needed`, earlier absences do not delay them."""
     topology = evidence.topology
     times = dict(topology.healing.times_vacated)
     answering = [node for node in topology.nodes if node.id in evidence.witnesses]

@@ -16,20 +16,20 @@ from ..replication.replication import Replication
 from ..snapshots.installation import InstallCounts
 
 INTERVAL_S = 2.0
-"""Between two samples of the traffic, and two tests."""
+"""The interval between two samples of the traffic, and between two tests."""
 
 HEADROOM = 1.25
-"""A link that is just sufficient never works off a queue."""
+"""The test demands this multiple of the offered rate. A link that is just sufficient never works off a queue."""
 
 SETTLED_ROUNDS_MIN = 3
-"""A join changes other leaders too, whose offers lack the reads until they have led for a whole interval."""
+"""The rounds before a test. A new node changes other leaders too, whose offers lack reads for a whole interval."""
 
 FAILURES_MAX = 3
 """The link is reported as slow after this many tests, because a busy CPU can fail one too."""
 
 
 class LinkTrial:
-    """Both sides of the rule: the offers to other nodes, and the test of this one."""
+    """Tells other nodes the rate that leading their groups needs (the *offers*), and tests this node's own link."""
 
     def __init__(
         self, *, context: NodeContext, replication: Replication, exchange: Exchange, installs: InstallCounts

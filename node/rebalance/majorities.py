@@ -13,7 +13,7 @@ class MajorityNeeded(TopologyChangeRefused):
 
 
 def check_majorities(before: Topology, after: Topology, placements: CollectedPlacements) -> None:
-    """Raises MajorityNeeded if nodes become REMOVED without which a group can never have a majority again.
+    """Check that every group can still have a majority without the nodes that become REMOVED. Raises MajorityNeeded.
 
     A node that is only down counts as a voter, because it may return. The voters of a group that is moving are known
     only from its leader. Without one, no node that may be among them can be removed.

@@ -12,7 +12,7 @@ from .room import Host, host_in
 from .steps import Placement
 
 Copies: TypeAlias = Mapping[tuple[str, int], CopyState]
-"""By the id of the target, and the group."""
+"""The states of snapshot transfers, by the id of the target and the group."""
 
 
 def describe_moves(collected: CollectedPlacements, copies: Copies) -> list[cluster_pb2.Move]:
@@ -92,7 +92,7 @@ def describe_move(
 
 
 def copied_bytes(collected: CollectedPlacements, copies: Copies, node_id: str, group: int) -> tuple[int, int]:
-    """What a new replica has received, and will receive in total. A running copy knows that better than the leader."""
+    """The bytes that a new replica has received, and will receive in total. A running transfer knows that best."""
     copy = copies.get((node_id, group))
     if copy is not None and copy.is_running:
         return copy.bytes_done, copy.bytes_total

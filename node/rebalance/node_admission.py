@@ -116,7 +116,7 @@ class NodeAdmission:
         return [member for member in members if member.node.id not in unpinned]
 
     async def _placements_for(self, topology: Topology, members: Sequence[Member]) -> CollectedPlacements:
-        """The nodes are asked only if one of them is to be replaced."""
+        """The placements needed to check majorities. The nodes are asked only if a member replaces another node."""
         if any(self._is_waiting_for_name(topology, member) for member in members):
             return await self._placement_collector.collect(topology)
         return CollectedPlacements(topology)

@@ -37,15 +37,16 @@ from .steps import AddLearner, MembershipStep, Placement, next_steps, settled_me
 from .topology_changes import TopologyChanges
 
 ROUND_S = 0.25
-"""Between two rounds while replicas move. A shorter interval causes more requests, a longer one delays each step."""
+"""The interval of rounds while replicas move. A shorter one causes more requests, a longer one delays each step."""
 
 IDLE_ROUND_S = 10.0
-"""Between two rounds while all replicas are at their targets."""
+"""The interval of rounds while all replicas are at their targets."""
 
 PROGRESS_S_PER_NODE = 0.04
-"""Between two commits of progress, for each node of the cluster. Every node gossips that it has adopted an epoch, so
-what an epoch costs each node grows with their number. Higher: a node may be JOINING or LEAVING for longer, but only
-while replicas still move."""
+"""The interval between commits of progress, per node of the cluster. Every node gossips that it has adopted an epoch,
+so what an epoch costs each node grows with their number. Higher: a node may be JOINING or LEAVING for longer, but only
+while replicas still move.
+"""
 
 REQUEST_S_MAX = 1.0
 
@@ -114,7 +115,7 @@ class PlacementCollector:
         return await self._collect(topology, PlacementRequest())
 
     async def collect_with_sizes(self, topology: Topology) -> CollectedPlacements:
-        """As `collect`, with the sizes on disk also of the groups that do not move. Their leaders read samples."""
+        """Collect the replies, with the disk sizes of the settled groups too. Their leaders must read samples."""
         return await self._collect(topology, PlacementRequest(with_all_sizes=True))
 
     async def _collect(self, topology: Topology, asked: PlacementRequest) -> CollectedPlacements:

@@ -36,7 +36,7 @@ class ReplicaGarbageCollector:
         self._router = router
         self._clock = clock
         self._suspect_checks: dict[int, int] = {}
-        """The replica_id of consecutive checks in which the replica of a group looked orphaned."""
+        """By group, the number of consecutive checks in which its replica looked orphaned."""
 
     async def run(self) -> None:
         """Run checks until cancelled."""

@@ -1,6 +1,6 @@
 """Decides whether a node has the disk space for another replica, so that no move takes the room of clients (P22).
 
-Nothing is kept between two rounds: a learner stands for the space that its copy is going to take. Pure. See
+Nothing is kept between two rounds: a learner stands for the space that its transfer is going to take. Pure. See
 docs/internals/cluster.md, "Disk space for moves".
 """
 
@@ -52,14 +52,14 @@ class ReportedSpace:
 
 
 class CopyRoom:
-    """What is left on each node when the copies to its host have ended. `learners` are pairs of group and node."""
+    """The disk space left on each node after all transfers to its host. `learners` are pairs of group and node."""
 
     def __init__(self, *, topology: Topology, space: ReportedSpace, learners: Iterable[tuple[int, str]]) -> None:
         self._topology = topology
         self._space = space
         self._claimed: Counter[Host] = Counter()
         self._receivers_room: dict[Host, list[int]] = {}
-        """A node that receives a copy sees the disk fill up before the other nodes of its host do."""
+        """By host, the room of the nodes that receive a transfer. They see the disk fill up before the others do."""
         for node, room in space.rooms.items():
             host = host_in(topology, node)
             self._claimed[host] += room.reserved_bytes
@@ -70,7 +70,7 @@ class CopyRoom:
                 self.claim(group, node)
 
     def claim(self, group: int, node: str) -> None:
-        """Count a copy for which its node has reserved nothing yet."""
+        """Count a transfer for which its node has reserved nothing yet."""
         self._claimed[host_in(self._topology, node)] += self._space.needed_bytes(group, node)
 
     def missing_bytes(self, group: int, node: str) -> int:

@@ -29,14 +29,15 @@ REPLAY_S_MIN = 10.0
 """Saving less time is not worth giving up usable rows."""
 
 MISSED_SHARE_MIN = 1 / 16
-"""Of the replica's uncompressed size, which is about one write in ten records. A shorter log costs less CPU than a
-snapshot, however slow its replay seems at the moment."""
+"""The least lag worth a snapshot, as a share of the replica's uncompressed size: about one write in ten records. A
+shorter log costs less CPU than a snapshot, however slow its replay seems at the moment.
+"""
 
 SNAPSHOT_BYTES_PER_S = 4 * MIB
 """What a busy node is expected to copy as table files, uncompressed. Row by row, it is no faster than a replay."""
 
 WRITTEN_SHARE_MAX = 0.25
-"""Of that rate. Changed rows are larger than their entries, and writers are throttled if they outrun the snapshot."""
+"""The most that writes may take of that rate. Rows are larger than their entries, and outrunning throttles writers."""
 
 LINK_HEADROOM = 1.25
 LINK_TEST_VALID_S = 12.0
@@ -108,7 +109,7 @@ class SnapshotAdvisor:
             before, began_at = after, now
 
     def _lags(self) -> dict[str, dict[int, Lag]]:
-        """Of the members that are replaying a long log, by peer and group."""
+        """The lag of each member that is replaying a long log, by peer and group."""
         lags: dict[str, dict[int, Lag]] = defaultdict(dict)
         for group, replica in self._replica_set.replicas.items():
             log = replica.log
@@ -142,7 +143,7 @@ class SnapshotAdvisor:
         )
 
     async def _link_carries(self, peer: str, bytes_per_s: float) -> bool:
-        """If the link is what slows the replay, the larger snapshot would take even longer."""
+        """Whether the link carries this rate. If it is what slows the replay, a snapshot would take even longer."""
         tested_at, proven = self._link_tests.get(peer, (-inf, 0.0))
         if self._clock.now() - tested_at >= LINK_TEST_VALID_S:
             tested = LINK_HEADROOM * bytes_per_s

@@ -1,5 +1,4 @@
-"""Decides the next steps that bring every group to its targets: a pure function of the topology and
-the leaders' reports.
+"""Decides the next steps that bring every group to its targets: a pure function of topology and reports.
 
 No state is kept between calls, so any node can continue where another one stopped, and a change can be reverted at any
 time. Two rebalancers at once do no harm, because each step names the configuration that it is based on. See
@@ -55,7 +54,7 @@ class Placement:
 
 @dataclass(frozen=True, slots=True)
 class MembershipStep:
-    """The leader is to change the configuration of this index, if it is still the newest."""
+    """A change for the leader to make, if the configuration at `configuration_index` is still the newest."""
 
     group: int
     leader: str
@@ -86,7 +85,7 @@ def next_steps(
     removals = 0
     steps: list[MembershipStep] = []
     for tier in _by_urgency(topology, placements, is_alive):
-        copies.count_running(tier)  # less urgent copies do not count yet, because writes may outrun them forever
+        copies.count_running(tier)  # less urgent transfers do not count yet, because writes may outrun them forever
         for placement in tier:
             targets, needed = topology.targets_of(placement.group), _needed_voters(topology, placement, is_alive)
             step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), needed_voters=needed)
@@ -172,7 +171,7 @@ def _first_removal(
     is_alive: Callable[[str], bool],
     host_of: Callable[[str], Host],
 ) -> MembershipStep | None:
-    """Voters whose host has the most voters are removed first, then dead ones, then those whose host gets another.
+    """Choose a voter to remove: first by most voters on its host, then if dead, then if its host gets another.
 
     Zones count likewise. Among equals the leader is removed last, because it must transfer its leadership before.
     """
@@ -214,7 +213,7 @@ class RunningCopies:
                 self._count(placement.leader, node)
 
     def has_room(self, source: str, target: str) -> bool:
-        """Whether another copy from `source` to `target` can start."""
+        """Whether another transfer from `source` to `target` can start."""
         return self._to[target] < COPIES_PER_TARGET_MAX and self._from[source] < COPIES_PER_SOURCE_MAX
 
     def has_disk_space(self, group: int, target: str) -> bool:

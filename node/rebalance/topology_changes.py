@@ -146,7 +146,7 @@ class TopologyChanges:
         return self._topology_as_leader()
 
     def _topology_as_leader(self) -> Topology:
-        """Raises NotLeader."""
+        """The applied topology, if this node leads the system group. Raises NotLeader."""
         topology = self.topology
         if topology is None or not self.is_leader:
             raise NotLeader(SYSTEM_GROUP, *self._groups.leader_hint(SYSTEM_GROUP))

@@ -18,10 +18,10 @@ from ..replication.liveness import Liveness
 from ..runtime.clock import Clock
 
 LOOK_INTERVAL_S = 0.9
-"""A multiple of the interval of heartbeats, so that both share a wake-up."""
+"""How often a node looks at the others. It is a multiple of the heartbeat interval, so that both share a wake-up."""
 
 COUNTED_S_MAX = 2.0
-"""Of the time between two looks. A node that was paused or suspended has seen nothing meanwhile."""
+"""The most that is counted of the time between two looks. A paused node has seen nothing meanwhile."""
 
 
 class Sighting(NamedTuple):
@@ -32,7 +32,7 @@ class Sighting(NamedTuple):
 
 
 class Spell(NamedTuple):
-    """For how long all looks have shown the same."""
+    """A sighting, and for how long all looks have shown it."""
 
     sighting: Sighting
     seconds: float
@@ -95,7 +95,7 @@ class Witness:
             self._spells = next_spells(self._spells, sightings, topology, self._clock.now() - looked_at)
 
     def _sighting(self, node_id: str) -> Sighting:
-        """A node whose gossip fails while its heartbeats arrive still does its work, unless it stores nothing."""
+        """Look at a node. It is not silent while its gossip or its heartbeats arrive, unless its disk is stalled."""
         member = self._member(node_id)
         if self._liveness.was_peer_stalled(node_id):  # the count goes on if the disk blocks or ends the process too
             return Sighting(is_silent=True, sign=member and member.process_incarnation)

@@ -1,4 +1,7 @@
-"""Applies the committed entries of all groups, in slices that do not block the event loop (P8)."""
+"""Applies the committed entries of all groups, in slices that do not block the event loop (P8).
+
+A *slice* is the work between two turns of the event loop. Entries that do not fit stay in their group's *backlog*.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -30,7 +33,7 @@ EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
 """Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""
 
 WARMED_BYTES_MAX = 16 * 1024 * 1024
-"""The write cycle waits for no more than this. Such large records are applied in many cycles anyway."""
+"""The group commit waits for no more than this. Such large records are applied in many cycles anyway."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +45,12 @@ class ApplierConfig:
       row, including everything that follows, so that a slice takes less than 5 ms (P8). A single log entry keeps to the
       same limits.
     * `work_max`: the work of a slice (statemachine/cost.py). The rest of its entries become the *backlog* of their
-      groups, of which each write cycle applies one slice. So heavy records delay no other group, nor storing (P12).
+      groups, of which each group commit applies one slice. So heavy records delay no other group, nor storing (P12).
     * `backlog_bytes_max`: a group whose backlog has entries of this size stores no further ones.
     * `bytes_stored_max`: log entries of all groups in one engine write. Further groups wait for the next cycle.
     * `compact_entries_min`, `compact_bytes_min`: a log is compacted if at least this much can be deleted. Lowering them
-      causes more work in each write cycle.
-    * `delete_entries_max`, `delete_bytes_max`: log entries that one write cycle deletes from the engine. It may always
+      causes more work in each group commit.
+    * `delete_entries_max`, `delete_bytes_max`: log entries that one group commit deletes from the engine. It may always
       delete as many bytes as it stores.
     * `sync_wait_s_max`: how long the event loop may wait for the sync of stored entries (sync_wait.py).
     """
@@ -106,7 +109,7 @@ class Applier:
     def __init__(self, *, engine: Engine, config: ApplierConfig, clock: Clock) -> None:
         self._engine = engine
         self._slice = Slice(now=clock.now, seconds_max=COMMANDS_S_MAX)
-        """Only for the time, and between entries. The staged batch has the work, so no state machine sees a clock."""
+        """Limits only time, between entries. The staged batch limits the work, so no state machine sees a clock."""
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
         self.tallies = Tallies(engine, self.state_machines)
@@ -114,7 +117,7 @@ class Applier:
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
         self.may_divide_ranges = False
-        """Whether it may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
+        """Whether a slice may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
         self.may_postpone = False
         """Whether index rows may be written after their records (statemachine/index_rows.py)."""
         self._have_postponed: set[int] = set()
@@ -161,7 +164,7 @@ class Applier:
         return [slice_ for _, some in by_machine for slice_ in self._cut(some)]
 
     def _take_late(self) -> list[EntryToApply]:
-        """Late groups share one turn, because nothing suggests that their entries are heavy.
+        """Take the backlog of the late groups, which share one turn because nothing suggests heavy entries.
 
         A CPU limit pauses the node in the middle of a slice. One cycle for each group would then take seconds.
         """
@@ -177,7 +180,7 @@ class Applier:
         return taken
 
     def _next_in_turn(self) -> int:
-        """An index query needs one moment at which none of its groups has postponed rows.
+        """The group whose backlog is next. An index query needs a moment when none of its groups has postponed rows.
 
         So a group that has caught up waits for the others, or two groups with heavy writes could keep queries out.
         """
@@ -262,7 +265,7 @@ class Applier:
         return staged
 
     def _put_back(self, entry: EntryToApply) -> None:
-        """Add to the backlog. Its rows are not prefetched again: they are large, and a slice needs only a few."""
+        """Add an entry to the backlog. Its rows are not prefetched again: they are large, and a slice needs few."""
         self.backlog.setdefault(entry.group, []).append(msgspec.structs.replace(entry, may_prefetch=False))
 
     def compact_logs(self, replicas: Iterable[Replica[PendingCommand]], batch: WriteBatch, stored_bytes: int) -> None:
@@ -282,7 +285,7 @@ class Applier:
                 bytes_left -= size
 
     def has_log_to_compact(self, replica: Replica[PendingCommand]) -> bool:
-        """Whether a write cycle should compact the log of this replica."""
+        """Whether a group commit should compact the log of this replica."""
         return bool(replica.log.compacted) or self._is_compaction_due(replica)
 
     def _is_compaction_due(self, replica: Replica[PendingCommand]) -> bool:

@@ -69,7 +69,7 @@ class CommandLatency:
 
     @property
     def baseline_p99_s(self) -> float | None:
-        """The approximate p99 without background jobs; None if there were always too few commands.
+        """The approximate p99 without background jobs; None if there have never been enough commands.
 
         It does not change during jobs, and while there are no commands.
         """

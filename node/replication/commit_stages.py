@@ -10,7 +10,7 @@ RECENT_SYNCS = 32
 
 
 class CommitStages(NamedTuple):
-    """See `RequestStages` in cluster.proto."""
+    """How long a command took to be appended, synced and applied. See `RequestStages` in cluster.proto."""
 
     append_s: float = 0.0
     sync_s: float = 0.0

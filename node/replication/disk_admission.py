@@ -47,18 +47,19 @@ RECORD_OVERHEAD_BYTES = 256
 """A command may log this much more than the size of a record to delete it. Otherwise the smallest could not be."""
 
 COMMAND_OVERHEAD_BYTES = 256
-"""What a command stores besides itself: its share of an entry, and its outcome."""
+"""The bytes that each command adds to its own size: its part of an entry, and its outcome."""
 
 ROOM_SHARE = 8
 SPENDING_S = 1.0
-"""In this time, after which the room has been measured again, a node's leaders use at most this part of it. An engine
-needs up to twice the size of what it stores, and the leaders of several nodes write to the same disk."""
+"""A node's leaders use at most 1 / `ROOM_SHARE` of the free space in this time, after which it is measured again. An
+engine needs up to twice the size of what it stores, and the leaders of several nodes write to the same disk.
+"""
 
 
 class Footprint(NamedTuple):
-    """What a command that stores no record is expected to do, in bytes.
+    """The bytes that a command which stores no record is expected to store and to free.
 
-    `values` are those of `stored` that are compared values, or rows in its outcome. `freed` includes the overhead.
+    `values` is the part of `stored` taken by compared values and by rows in the outcome. `freed` includes the overhead.
     """
 
     stored: int
@@ -77,7 +78,7 @@ class DiskAdmission:
         self._spent_until = -inf
 
     def check(self, replica: Replica[Any], encoded: bytes, now: float) -> None:
-        """Raises Overloaded (DISK_FULL) unless the command may be appended. Raises Damaged."""
+        """Check that the disks have room for a command. Raises Overloaded (DISK_FULL) and Damaged."""
         support = self._support
         voters = {node for node in replica.configuration.voting_nodes if node != replica.node_id}
         alive = {node for node in voters if support.is_alive(node, now)}
@@ -118,7 +119,7 @@ class DiskAdmission:
 
 
 def room_for(command: ParsedCommand, room: DiskRoom) -> int:
-    """Readers must leave room for the commands of a deletion that find no record, such as the last ones of a range."""
+    """The bytes that a command may use. Reads leave room for deletes that find no record, as at a range's end."""
     only_reads = is_read_only(command.operations) if command.step is None else command.step.is_read_only
     return room.for_reads if only_reads and not command.is_resolve else room.for_deletes
 
@@ -140,7 +141,7 @@ def must_fit_above_reserve(encoded: bytes) -> bool:
 
 
 def is_upkeep(command: ParsedCommand) -> bool:
-    """Whether nodes make the command at their own pace, as to release locks or to let records expire."""
+    """Whether nodes send the command at their own pace, for example to release locks or to expire records."""
     if command.index_command is not None or command.backup_command is not None:
         return True
     if command.step is not None:
@@ -149,7 +150,7 @@ def is_upkeep(command: ParsedCommand) -> bool:
 
 
 def footprint_of(command: ParsedCommand, logged_bytes: int, group: int, engine: Reader) -> Footprint:
-    """Estimate by the applied rows. It reads no more of them than the decision needs. Raises Damaged."""
+    """Estimate a command's footprint from the applied rows, reading only as many as needed. Raises Damaged."""
     operations, read = command.operations, partial(stored_row, engine, group)
     if operations and operations[0][0] == DELETE_RANGE:
         ((start, end),) = row_ranges([group], Bounds(*operations[0][1:]))
@@ -191,7 +192,7 @@ def is_accepted(operation: Operation, read: Callable[[bytes], bytes]) -> bool:
 
 
 def freed_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes]) -> Iterator[int]:
-    """For each record that is deleted. Reading ends with as many bytes as a transaction may name (P12)."""
+    """The bytes that each deleted record frees. Stops after reading as much as a transaction may name (P12)."""
     deleted: set[bytes] = set()
     read_bytes = 0
     for kind, key, rest in operations:

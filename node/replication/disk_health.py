@@ -44,16 +44,16 @@ FORGET_S = 3_600.0
 """A disk that has not been slow for this long starts with the shortest recovery again."""
 
 AFTER_COPY_S = 30.0
-"""For this long after it has received a copy, the engine may still be busy with it."""
+"""How long the engine may stay busy after it has received a snapshot. Slow syncs are excused meanwhile."""
 
 STALLED_S = 10.0
 """A disk stores nothing if one sync takes this long. Healing waits for `heal_after_s` on top of it."""
 
 COUNTED_S_MAX = 0.25
-"""Of the time between two ticks. A process that was paused has not waited for its disk."""
+"""The most that is counted of the time between two ticks. A paused process has not waited for its disk."""
 
 JUDGE_INTERVAL_S = 1.0
-"""Between two comparisons with the peers, and between two probes of a disk that is not healthy."""
+"""The interval between two comparisons with the peers, and between two probes of an unhealthy disk."""
 
 
 class DiskHealth:
@@ -67,7 +67,7 @@ class DiskHealth:
         self._proven_s: deque[float] = deque(maxlen=SAMPLES)
         """The same syncs, without the time that a late event loop may have added."""
         self._late_s = self._waited_s = 0.0
-        """The latest tick during the running sync, and for how long this process has seen that sync run."""
+        """The longest delay of a tick during the running sync, and how long this process has seen that sync run."""
         self._observed_at = self._sampled_at = self._judged_at = self._copied_at = self._recovered_at = -inf
         self._is_slow = False
         self._doubted_since = inf
@@ -83,7 +83,7 @@ class DiskHealth:
 
     @property
     def usual_sync_s(self) -> float:
-        """0 before the first sync."""
+        """The median duration of this node's recent syncs; 0 before the first."""
         return self._support.usual_sync_s
 
     @property
@@ -101,7 +101,7 @@ class DiskHealth:
         return self.state is not DiskState.HEALTHY and now - self._sampled_at >= JUDGE_INTERVAL_S
 
     def observe(self, now: float, *, late_s: float, ended_s: float | None, running_s: float) -> None:
-        """`late_s` is the delay of this tick, and `ended_s` the duration of the last sync since the tick before."""
+        """Record a tick that is `late_s` late. `ended_s` is the duration of the last sync since the previous tick."""
         self._waited_s = min(running_s, self._waited_s + min(now - self._observed_at, COUNTED_S_MAX))
         self._observed_at = now
         self._late_s = max(self._late_s, late_s)
@@ -163,7 +163,10 @@ class DiskHealth:
             self._recovery_s = RECOVERY_S_MIN
 
     def _is_far_slower(self, sync_s: float, now: float) -> bool:
-        """Than most of the other voters, and than one in each group: a busy partition slows all its disks (P13)."""
+        """Whether `sync_s` is far slower than most other voters' syncs, and than one voter's in each group.
+
+        The second condition is needed because a busy partition slows all its disks (P13).
+        """
         if sync_s < SLOW_SYNC_S:
             return False
         support = self._support

@@ -17,7 +17,7 @@ from .pending import PendingCommand
 WALL_CLOCK_KEY = CLOCKS_KEY + b".wall"
 """With this prefix, a scrub discards the row if it is damaged."""
 LAG_KEY = WALL_CLOCK_KEY + b".lag"
-"""A row of its own, so that release 0.6.0 can still read the other."""
+"""The lag has a row of its own, so that release 0.6.0 can still read the row of the wall clock."""
 
 WALL_TIME_BYTES = 8
 CHECK_INTERVAL_S = 0.5
@@ -31,7 +31,7 @@ A shorter gap counts as downtime. Otherwise one run with the clock a year ahead 
 
 
 class Downtime:
-    """Only for a cluster of one node. `store` writes a row no later than the next log entry."""
+    """Counts the downtime of a one-node cluster. `store` must write a row no later than the next log entry."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Downtime:
         self._stored_lag_ms = 0
 
     def resume(self, read: Callable[[bytes], bytes | None], report: Callable[[Damaged], None]) -> None:
-        """Call it before the elections. Each leader's first entry then expires records before any read is served."""
+        """Add the downtime to the log clocks. Call it before the elections, so that records expire before any read."""
         if (stored := read(WALL_CLOCK_KEY)) is None:
             return
         try:

@@ -20,7 +20,7 @@ class LeaderChanged:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOffered:
-    """The leader on this node offers a snapshot that the local replica needs."""
+    """The node `leader` offers a snapshot that the local replica needs."""
 
     group: int
     leader: str
@@ -65,7 +65,7 @@ class ClaimsStored:
 
 
 class DiskState(Enum):
-    """See disk_health.py."""
+    """The verdict on this node's disk (disk_health.py)."""
 
     HEALTHY = "healthy"
     SLOW = "slow"
@@ -74,7 +74,7 @@ class DiskState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class DiskHealthChanged:
-    """The disk of this node has another state. The figures are the usual durations of a sync."""
+    """The state of this node's disk has changed. The figures are the usual durations of a sync."""
 
     state: DiskState
     sync_s: float
@@ -90,7 +90,7 @@ class LinkFoundSlow:
 
 @dataclass(frozen=True, slots=True)
 class QuorumContactChanged:
-    """`Liveness.is_cut_off` has changed."""
+    """This node has lost or regained contact with a quorum (`Liveness.is_cut_off`)."""
 
     is_cut_off: bool
 

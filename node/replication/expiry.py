@@ -47,7 +47,7 @@ does every group with a TTL while the feature level has no clock readings.
 
 
 class RecordExpiry:
-    """The records with a TTL in all groups of a node."""
+    """Removes the expired records of all groups that this node leads, at a limited rate."""
 
     def __init__(self, *, engine: Engine, replica_set: ReplicaSet, proposals: Proposals) -> None:
         self._engine = engine
@@ -112,14 +112,14 @@ class RecordExpiry:
         return sorted(due, key=lambda each: self._last_command.get(each[0], 0))
 
     def _advance_followers(self) -> None:
-        """Move their scans past the removed entries, so that the first scan as a leader is short."""
+        """Move the followers' expiry scans past the removed entries, so that their first scan as leader is short."""
         followed = [group for group, replica in self._replicas.items() if replica.leader_state is None]
         for _, machine in expiring(self._state_machines, followed):
             machine.expiry_index.take_attached()
             machine.expiry_index.due_keys(self._engine, machine.state.log_time_ms, 1)
 
     def _propose_removal(self, replica: Replica[PendingCommand], keys: Sequence[bytes], log_time_ms: int) -> None:
-        """Without keys, one command only advances the log time."""
+        """Propose the commands that remove these keys. Without keys, one command only advances the log time."""
         for start in range(0, len(keys) or 1, MUTATIONS_PER_COMMAND_MAX):
             checks = [encode_operation(CHECK, key) for key in keys[start : start + MUTATIONS_PER_COMMAND_MAX]]
             self._commands = number = self._commands + 1
@@ -136,7 +136,7 @@ class RecordExpiry:
 
 
 def expiring(machines: Mapping[int, StateMachine], groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:
-    """Those of the groups that have records with a TTL, each with its state machine."""
+    """The subset of `groups` that have records with a TTL, each with its state machine."""
     return [
         (group, machine)
         for group in groups

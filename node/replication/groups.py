@@ -36,7 +36,7 @@ NO_LOCKS = Locks()
 
 
 class ReadMustWait(Exception):
-    """These parts of transactions may change a record that was to be read. `Groups.read_after` continues the read."""
+    """A record to be read is locked by these parts of transactions. `Groups.read_after` continues the read."""
 
     def __init__(self, parts: Sequence[bytes]) -> None:
         super().__init__("a record is locked")
@@ -150,7 +150,7 @@ class Groups:
         return self.with_postponed_rows(groups)
 
     def with_postponed_rows(self, groups: Sequence[int]) -> Sequence[int]:
-        """Those of the groups whose indexes lack rows now."""
+        """The subset of `groups` whose indexes lack postponed rows now."""
         machines = self._state_machines
         return [group for group in groups if group in machines and machines[group].state.postponed_records]
 
@@ -187,7 +187,7 @@ class Groups:
         return self.get_warming.cold_keys([keyspace.row_key(group, key) for key in keys])
 
     async def warm(self, cold_rows: Sequence[bytes], bytes_max: int) -> None:
-        """Anything can change meanwhile, so call it before the leadership is checked."""
+        """Prefetch rows from the disk. Anything can change meanwhile, so check the leadership afterwards."""
         await self._engine.warm(cold_rows, bytes_max=bytes_max or self._answer_bytes_max)
 
     def read(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
@@ -228,7 +228,7 @@ class Groups:
         return self._read_as_leader(group, keys, bytes_max)
 
     async def wait_for_parts(self, group: int, parts: Sequence[bytes], timeout_s: float) -> None:
-        """Return when they are finished, or the leadership is lost. Raises KeysLocked before `timeout_s`, NotLeader."""
+        """Wait until the parts end or the leadership is lost. Raises KeysLocked before `timeout_s`, and NotLeader."""
         self.waiting_reads += 1
         try:
             async with asyncio.timeout(timeout_s * WAIT_SHARE):
@@ -298,7 +298,7 @@ class Groups:
         return times
 
     def _read_rows(self, group: int, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
-        """One row after the other, because the size of each is known only when it has been read (P12)."""
+        """Read the rows one by one, because the size of each is known only when it has been read (P12)."""
         stored: list[bytes | None] = []
         size, answer_bytes_max = 0, self._answer_bytes_max
         for key in keys:

@@ -1,4 +1,4 @@
-"""Keeps the commands of a group out of its log for a moment, while an instant is taken (P17).
+"""Keeps a group's commands out of its log for a moment, while a backup takes a consistent snapshot (P17).
 
 Held commands are admitted as usual, and reach the replica in their order when the hold ends. Reads and changes of
 members go on. See docs/internals/backup.md.
@@ -15,9 +15,10 @@ from .write_loop import WriteLoop
 
 @dataclass(slots=True)
 class Hold:
-    """`number` is chosen by its owner. `term` is the one in which it began, and `log_time_ms` that of its barrier.
+    """The hold on one group, with the commands that wait for its end.
 
-    A gateway renews it by its `attempt`, unless that is 0.
+    `number` is chosen by the hold's owner. `term` is the term in which the hold began, and `log_time_ms` the log time
+    of its barrier. A gateway renews the hold by its `attempt`, unless that is 0.
     """
 
     number: int

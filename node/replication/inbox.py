@@ -57,7 +57,7 @@ class RaftInbox:
         """The groups that the cluster has. Messages of other groups are invalid."""
 
     def session_began(self, peer_id: str) -> None:
-        """Messages that were sent before may be lost."""
+        """Begin a new epoch of support and probe the peer again, because earlier messages may be lost."""
         now = self._clock.now()
         self._support.withdraw(peer_id, now)
         self._write_loop.needs_ticks.set()
@@ -115,7 +115,7 @@ class RaftInbox:
             self._write_loop.publish(ReplicaStatusChanged("entries_unreadable", figures))
 
     def _parse_commands(self, replica: Replica[PendingCommand], entries: Iterable[Entry]) -> None:
-        """Raises UnknownCommand if this version can't apply one of the entries. Skips those that are committed here."""
+        """Parse the entries that are not committed here. Raises UnknownCommand if this version can't apply one."""
         state_machine = self._state_machines.get(replica.group)
         for entry in entries:
             if entry.index <= replica.commit_index:

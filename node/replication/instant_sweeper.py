@@ -1,4 +1,7 @@
-"""Leaders propose the commands that end the instants and journals whose lease is over, and delete their rows."""
+"""Cleans up after backups: leaders end consistent snapshots and journals whose lease is over.
+
+A *sweep* is the command that ends them and deletes their rows.
+"""
 
 import asyncio
 from collections.abc import Container
@@ -21,14 +24,14 @@ IDLE_INTERVAL_S = 0.5
 """How often the groups are looked at while none needs a sweep."""
 
 SWEEPS_MAX = 2
-"""In progress on one node. Raising it frees space sooner, and delays the commands of clients."""
+"""The most sweeps in progress on one node. Raising it frees space sooner, and delays the commands of clients."""
 
 ABANDONED_AFTER_S = 90.0
-"""Ringhold's clients renew a lease every 30 s."""
+"""A lease that is not renewed for this long counts as abandoned. Ringhold's clients renew it every 30 s."""
 
 
 class InstantSweeper:
-    """The instants in all groups of a node."""
+    """Proposes the sweeps for the groups that this node leads, and notices abandoned consistent snapshots."""
 
     def __init__(self, *, replica_set: ReplicaSet, proposals: Proposals, support: Support) -> None:
         self._replica_set = replica_set
@@ -42,7 +45,7 @@ class InstantSweeper:
         """(group, instant, milliseconds left of its lease), as of the last tick."""
 
     def abandoned(self, groups: Container[int]) -> list[AbandonedInstant]:
-        """The instants of these groups whose readers seem to be gone."""
+        """The consistent snapshots of these groups whose readers seem to be gone."""
         left_ms = {instant: left for group, instant, left in self._abandoned if group in groups}
         return [AbandonedInstant(id=instant, lease_left_ms=left) for instant, left in left_ms.items()]
 

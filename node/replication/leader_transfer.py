@@ -40,7 +40,7 @@ CONGESTED_S = 1.0
 Pending = TypeVar("Pending")
 
 SAMPLES_MAX = 6
-"""A rate is the peak between these samples. With fewer, the pause between two batches looks like an idle group."""
+"""A group's traffic is the peak over this many samples. With fewer, a pause between two batches looks idle."""
 
 
 class Sample(NamedTuple):
@@ -66,7 +66,7 @@ class Traffic:
         return self._peak(replica, write_weight=1, read_weight=0)
 
     def _leader_rate(self, replica: Replica[Any]) -> float:
-        """A leader sends each write to the other voters, and each record that is read to a client."""
+        """The bytes per second that a leader sends: each write to the other voters, and each read to a client."""
         return self._peak(replica, write_weight=len(replica.configuration.voters) - 1, read_weight=1)
 
     def offers(self, preferred_leaders: Mapping[int, str]) -> dict[str, int]:
@@ -197,7 +197,7 @@ class LeaderTransfers:
         return preferred if is_ready else None
 
     def _is_responsive(self, replica: Replica[Any], node: str, now: float) -> bool:
-        """All groups share a node's sessions and CPU, so a backlog in any of them would delay its commits (P6)."""
+        """Whether a node would commit promptly as leader. A backlog in any of its groups delays all of them (P6)."""
         offers = self._support.link_offers
         if node in offers.peers_needing_test:
             return False

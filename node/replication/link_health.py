@@ -34,7 +34,7 @@ GAP_S = 1.5
 
 
 class LinkHealth:
-    """Each tick calls `observe`, and then `judge`."""
+    """The verdict on this node's bandwidth. Each tick calls `observe`, and then `judge`."""
 
     def __init__(self, support: Support) -> None:
         self.is_slow = False
@@ -51,11 +51,11 @@ class LinkHealth:
         self._probation_until = now + PROBATION_S
 
     def fail_test(self) -> None:
-        """The link is too slow for what other leaders are sending, so their queues do not shorten this backoff."""
+        """Record a failed bandwidth test. Queues at other leaders do not shorten the backoff that follows."""
         self._has_failed_test = True
 
     def observe(self, now: float, *, late_s: float, waited_s: float, refused: int) -> None:
-        """`late_s` is the delay of this tick, and `waited_s` the age of the backlog that waits for followers.
+        """Record a tick that is `late_s` late. `waited_s` is the age of the backlog that waits for followers.
 
         `refused` counts all commands that this node has refused as overloaded.
         """

@@ -22,7 +22,7 @@ it is cut off. Lower: a pause of the process can look like it. Higher: more requ
 
 
 class Liveness:
-    """Which peers are alive. `run` is its loop."""
+    """Tracks which peers are alive, and whether this node is cut off. `run` sends the heartbeats."""
 
     def __init__(
         self,
@@ -96,11 +96,11 @@ class Liveness:
         self._support.fallen_behind_until = until
 
     def peers_fallen_behind(self) -> list[str]:
-        """The live peers that announce the same."""
+        """The live peers that announce that their replicas are behind."""
         return list(filter(self.is_peer_alive, self._support.peers_fallen_behind))
 
     def _hears(self, peer_id: str, now: float) -> bool:
-        """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""
+        """Whether the peer's heartbeats arrive. Unlike `is_peer_alive`, it ignores late acknowledgements."""
         if peer_id in self._support.broken_links:
             return self.is_peer_alive(peer_id)
         return self._support.is_alive(peer_id, now)

@@ -31,7 +31,9 @@ from .replicas import ReplicaSet
 
 WAITING_KEYS_MAX = 8_192
 BYTES_PER_KEY = 2 * KIB
-"""For each group; so many bytes of a command count as another key. Each turn of the queue visits all keys (P8)."""
+"""A group's queue holds `WAITING_KEYS_MAX` keys, because each turn visits all of them (P8). Each `BYTES_PER_KEY` of a
+command count as another key.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -74,7 +76,7 @@ class LockQueue:
             self.awaited[name] = writes or self.awaited.get(name, False)
 
     def check_room(self, waiter: LockWaiter) -> None:
-        """Raises Overloaded if the queue is full, or if the user has its share of it."""
+        """Check that another waiter fits. Raises Overloaded if the queue, or its user's share of it, is full."""
         if self.weight >= WAITING_KEYS_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many commands wait for locked keys", {"retry_after_ms": "100"})
         user = waiter.command.owner
@@ -291,10 +293,10 @@ class TransactionShares:
     _pending_bytes: int = 0
     _pending_decisions: set[bytes] = field(default_factory=set)
     _decision_owners: dict[bytes, bytes | None] = field(default_factory=dict)
-    """By attempt. It has the pending decisions, the stored ones, and some that have been deleted since."""
+    """The user of each decision, by attempt: pending ones, stored ones, and some that have been deleted since."""
 
     def check(self, command: ParsedCommand, size: int, parts: Parts, prepared_bytes: int) -> None:
-        """Raises Overloaded if a step would take its user beyond its share. A step that is repeated takes nothing."""
+        """Raise Overloaded if a step would take its user beyond a fair share. A repeated step takes no room."""
         step, user = command.step, command.owner
         if step is None or not user:
             return

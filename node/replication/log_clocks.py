@@ -28,7 +28,7 @@ class LogClocks:
 
     def __init__(self, *, replica_set: ReplicaSet, support: Support, write_loop: WriteLoop) -> None:
         self.is_enabled = False
-        """Whether the feature level allows it. Until then, expiry.py logs the time."""
+        """Whether the feature level allows clock readings. Until then, expiry.py logs the time."""
         self._replica_set = replica_set
         self._replicas = replica_set.replicas
         self._support = support
@@ -55,7 +55,7 @@ class LogClocks:
                 replica.adopt_clock_reading(reading)
 
     def add_readings(self, heartbeat: Heartbeat, peer: str, now: float) -> None:
-        """Add the groups that this node leads and the peer replicates, if it is this heartbeat's turn."""
+        """Add the readings of the groups that this node leads and the peer replicates, to every second heartbeat."""
         if self._with_ttls and not heartbeat.number % HEARTBEATS_PER_READING:
             heartbeat.clock_readings = encode_readings(
                 replica.clock_reading(now)

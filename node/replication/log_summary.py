@@ -1,7 +1,7 @@
 """Stores the terms and sizes of the applied part of a long log, so that a start need not read its entries.
 
 Applied entries are never replaced, only deleted. So a summary stays true however old it is, also if a release that does
-not know it has used the folder since. See docs/internals/formats.md.
+not know it has used the directory since. See docs/internals/formats.md.
 """
 
 from itertools import pairwise
@@ -31,7 +31,7 @@ def put_summary(engine: Engine, batch: WriteBatch, group: int, log: Log, applied
 
 
 def load_summary(engine: Engine, group: int, applied_index: int) -> LogSummary | None:
-    """None if there is no usable one. That costs only time: the entries themselves say the same."""
+    """The stored summary; None if there is no usable one. The entries say the same, but take longer to read."""
     stored = engine.get(keyspace.log_summary_key(group))
     if stored is None:
         return None

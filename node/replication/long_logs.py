@@ -15,17 +15,17 @@ from .pending import PendingCommand
 from .replicas import ReplicaSet
 
 SHARE_OF_SPARE_SPACE = 4
-"""The long logs take at most this part of the space that would be spare without them."""
+"""The long logs take at most the space that would be spare without them, divided by this number."""
 
 SUMMARIES_PER_BOUNDS = 4
 """How often a summary is written while a log grows by its `LogBounds`."""
 
 SUMMARIES_PER_CHECK_MAX = 8
-"""Each takes up to half a millisecond (P8)."""
+"""Writing a summary takes up to half a millisecond (P8)."""
 
 
 class LongLogs:
-    """Compacts and summarizes. The write cycles then delete the compacted entries."""
+    """Compacts and summarizes the long logs of a node. Later group commits delete the compacted entries."""
 
     def __init__(self, *, replica_set: ReplicaSet, reserve: Reserve) -> None:
         self._replica_set = replica_set
@@ -33,7 +33,7 @@ class LongLogs:
         self._retentions: dict[Replica[PendingCommand], Retention] = {}
 
     def check(self, now: float) -> None:
-        """Call it several times a second. A log exceeds its room by what is written in between."""
+        """Compact and summarize. Call it several times a second: a log exceeds its room by the writes in between."""
         replicas = self._replica_set.replicas.values()
         long = [each for each in replicas if each.config.log_bounds.are_exceeded_by(each.log)]
         self._retentions = {each: self._retentions.get(each) or Retention() for each in long}

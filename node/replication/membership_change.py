@@ -79,7 +79,7 @@ class MembershipChanges:
         return tuple(learners) if learners and self.plan_promotion(replica.group, learners, now) is None else ()
 
     def plan_promotion(self, group: int, learners: Sequence[str], now: float) -> VoterChange | None:
-        """Answers a leader on this node whose learners have caught up. None if they must wait."""
+        """Choose which of a leader's learners that have caught up become voters. None if they must wait."""
         if self.topology is None:
             return promote_first(group, learners, now)
         # The node of a new leader may have yet to learn where a learner is.

@@ -17,10 +17,10 @@ from .command_latency import CommandLatency
 from .commit_stages import CommitStages, EntryTimes
 
 COMMAND_OVERHEAD_BYTES = 256
-"""In the backlog a command counts as so much larger, because it takes time whatever its size."""
+"""Added to the size of each command in the backlog, because a command takes time whatever its size."""
 
 BACKLOG_BYTES_MIN = 256 * KIB
-"""This much is accepted however slow commits are: a slow disk or link needs large write cycles."""
+"""The backlog that is accepted however slow commits are: a slow disk or link needs large group commits."""
 
 ABANDONED_AFTER_S = 0.1
 """While no command has waited for this long, none is checked for whether its callers have gone."""
@@ -123,7 +123,7 @@ class PendingCommand(msgspec.Struct, eq=False):
     entry_times: EntryTimes | None = None
     """Set for the first command of an entry."""
     changed_bytes: int = 0
-    """See `Applied`."""
+    """The `Cost.changed` of the command; 0 if it is small."""
     is_foreground: bool = False
     """Whether the pacer watches its latency."""
 
@@ -143,7 +143,7 @@ class CommandAdmission:
         self, *, commands_max: int, bytes_max: int, latency: CommandLatency, reserve: Reserve | None = None
     ) -> None:
         self.reserve = reserve or Reserve(0)
-        """Of the node's disk, which must have room for the pending commands."""
+        """The reserve of the node's disk, which must have room for the pending commands."""
         self.latency = latency
         self.commit_times = Histogram()
         self.pending_commands = 0
@@ -200,7 +200,7 @@ class CommandAdmission:
         await self._idle.wait()
 
     def abandon(self) -> None:
-        """The write loop has ended, so no command will be answered."""
+        """Reject new commands and end `drain`, because the write loop has ended and will answer none."""
         self.is_closed = True
         self._idle.set()
 

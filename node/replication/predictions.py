@@ -1,6 +1,7 @@
-"""The rows that a leader expects after its pending commands, so that many patches of a record share a write cycle.
+"""Predicts the rows after a leader's pending commands, so that many patches of a record share a group commit.
 
-Only commands that name a recently patched key are followed. See docs/internals/query-execution.md.
+A recently patched key is *followed*. A command that names one is *rehearsed*: applied in memory, before it is
+committed. See docs/internals/query-execution.md.
 """
 
 from collections import OrderedDict
@@ -34,7 +35,9 @@ the next patch waits until they are all rehearsed again."""
 
 @dataclass(slots=True)
 class GroupPrediction:
-    """`commands` are the followed operations of pending commands, in the order of the log, with the bytes read.
+    """The predicted rows of one group.
+
+    `commands` are the followed operations of pending commands, in the order of the log, with the bytes read.
 
     `rows` has each row that they change, with the last command that does. `failed` counts the commands that
     have failed, and `rows` takes account of `renewed_after` of them. If that is fewer, it must be computed again.
@@ -118,7 +121,7 @@ class Predictions:
         prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
 
     def complete(self, command_id: CommandId, outcome: Applied | Exception) -> None:
-        """The command is no longer pending. The engine has what it has changed."""
+        """Forget a command that has its outcome. The engine now has its changes."""
         group = command_id[0]
         prediction = self._groups[group]
         operations, bytes_read = prediction.commands.pop(command_id)

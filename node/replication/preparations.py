@@ -26,7 +26,7 @@ from .pending import AnchorOutOfRange, Applied, CommandAdmission, CommandId, Not
 from .replicas import ReplicaSet
 
 Steps: TypeAlias = Sliced[asyncio.Future[Applied]]
-"""They end by proposing their command, and return its outcome."""
+"""A generator that prepares a command in slices, proposes it, and returns the future of its outcome."""
 
 UNAWAITED_S_MAX = 1.0
 """A command that nobody has waited for this long is dropped. Its gateway repeats it sooner after a timeout, and would
@@ -35,7 +35,7 @@ never get an outcome if each attempt began anew."""
 
 @dataclass(slots=True, eq=False)
 class Preparation:
-    """A command that is not proposed yet. `outcomes` are those of its copies, `attempt` is that of a transaction."""
+    """A command that is not proposed yet. `outcomes` has a future for each retry; `attempt` is a transaction's."""
 
     command_id: CommandId
     size: int
@@ -57,7 +57,7 @@ class Preparation:
 
 
 class Preparations:
-    """`by_group` has the groups with waiting commands. They take turns, with one slice of `work_max` each.
+    """The queues of commands that wait to be prepared. Groups take turns, with one slice of `work_max` each.
 
     Only one command at a time goes on after NEEDS_MEMORY (P12). It is the first of its queue, so it waits for no other.
     """

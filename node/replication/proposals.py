@@ -78,7 +78,7 @@ FORESEEN_BYTES_MAX = 16 * KIB
 
 
 class ProposalLimits(NamedTuple):
-    """See `GroupsConfig`."""
+    """The limits that apply to proposals. `GroupsConfig` explains them."""
 
     value_bytes_max: int
     preparing_work_max: int
@@ -86,7 +86,7 @@ class ProposalLimits(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """Of a client's command: what its repetitions are known by, and how far its anchor may be ahead of the log time.
+    """What a client's command adds to a proposal: the id of its retries, and how far its anchor may be ahead.
 
     `needed_claims` are the effects of its verdict NEEDS_CLAIMS, if the leader foresees that.
     """
@@ -316,7 +316,7 @@ class Proposals:
         return additions
 
     def _expected_rows(self, group: int, machine: RecordStateMachine) -> Callable[[bytes], bytes]:
-        """See `Predictions.row`."""
+        """A function that reads a key's row as it is expected to be after the pending commands."""
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
         return partial(self._predictions.row, group, expiry_time_ms(machine.state, log_time_ms), machine.parts.locks)
 
@@ -415,7 +415,7 @@ class Proposals:
         return pending.future
 
     def _check_disk_space(self, replica: Replica[PendingCommand], command: bytes, stored_bytes: int) -> None:
-        """Raises Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
+        """Raise Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
         if self._support.is_disk_full or self._support.full_disks:
             try:
                 self._disks.check(replica, command, self._clock.now())
@@ -458,5 +458,5 @@ def cost_of(logged: bytes, operations: Sequence[Operation]) -> cost.Cost:
 
 
 def holds_locks(command: Command | ParsedCommand) -> bool:
-    """Whether it is a later step of a transaction. Rejecting that for load would waste the earlier ones (P13)."""
+    """Whether a command is a later step of a transaction. Shedding it would waste the earlier steps (P13)."""
     return command.step is not None and (command.step.HasField("decide") or not command.operations)

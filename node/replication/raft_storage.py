@@ -21,8 +21,9 @@ ENTRIES_PER_RANGE_MIN = 64
 RocksDB took three times as long. With one for every 64 they were not slower than before."""
 
 APPLIED_ENTRIES_READ_MAX = 50_000
-"""At a start without a usable summary. Earlier ones count as compacted, which may cost a member a snapshot. Reading
-millions would outlast the probes of an orchestrator, at each start again."""
+"""The most applied entries that a start reads without a usable summary. Earlier ones count as compacted, which may cost
+a member a snapshot. Reading millions would outlast the probes of an orchestrator, at each start again.
+"""
 
 APPLIED_BYTES_HELD_MAX = 16 * 1024 * 1024
 """If the state is lost, all entries count as not applied, and are held in memory. A longer log counts as compacted."""
@@ -100,7 +101,7 @@ def load_replica(engine: Engine, group: int, record: ReplicaRecord, state: Group
 
 
 def load_hard_state(engine: Engine, group: int) -> HardState:
-    """Raises RaftStateLost if term and vote are missing or damaged."""
+    """The stored term and vote. Raises RaftStateLost if they are missing or damaged."""
     vote = engine.get(keyspace.vote_key(group))
     if vote is None:
         raise RaftStateLost("its vote is missing")
@@ -191,7 +192,7 @@ def load_log(engine: Engine, group: int, state: GroupState) -> Log:
 
 
 def check_whole_log_fits(engine: Engine, group: int) -> None:
-    """Raises RaftStateLost. A log as large as its partition would exhaust the memory, at each start again."""
+    """Raise RaftStateLost if the log is too long to hold in memory, which would be exhausted at every start."""
     known = load_summary(engine, group, applied_index=1 << 64)
     if known and (known.last_index > APPLIED_ENTRIES_READ_MAX or sum(known.span_bytes) > APPLIED_BYTES_HELD_MAX):
         raise RaftStateLost("its state is lost, and its log is too long to be read without it")
@@ -209,13 +210,13 @@ def scan_entries(engine: Engine, group: int, first: int = 0) -> Iterator[tuple[i
 
 
 def decode_stored_entry(index: int, stored: bytes) -> Entry:
-    """Raises Damaged."""
+    """Decode a stored log entry. Raises Damaged."""
     content = decode_message(LogEntry, stored)
     return Entry(index, content.term, stored[HEADER_BYTES:], content)
 
 
 def load_entries(engine: Engine, group: int, first: int, last: int, bytes_max: int) -> list[Entry]:
-    """An `EntryReader`. Raises EntryUnavailable if an entry is missing or damaged."""
+    """Read stored entries, as an `EntryReader`. Raises EntryUnavailable if one is missing or damaged."""
     rows = engine.scan(*keyspace.log_range(group, first, last), limit=last + 1 - first, bytes_max=max(1, bytes_max))
     try:
         entries = [decode_stored_entry(keyspace.split_log_key(key)[1], stored) for key, stored in rows]

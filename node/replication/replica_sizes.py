@@ -44,7 +44,7 @@ REWRITES_MIN = 10_000
 """Changes that leave the size as it is renew a sample only from this number on. Small, busy groups would cost much."""
 
 MEASURE_S_MAX = 3.0
-"""How long a copy waits for a sample. Its target gives up a stream that is silent for long."""
+"""How long a snapshot transfer waits for a sample. Its target gives up a stream that is silent for long."""
 
 EXPIRY_S = 600.0
 """At this age, a sample that is due for renewal is no longer a basis for decisions."""
@@ -59,7 +59,7 @@ OUTCOME_BYTES = 80
 """The usual row of an outcome or a decision. The state has the size only of those outcomes that have an owner."""
 
 EMPTY_REPLICA_BYTES = KIB
-"""For the state, the vote and the catalog."""
+"""The size of a replica's state, vote and catalog."""
 
 
 @dataclass(slots=True)
@@ -88,7 +88,7 @@ class RecordSample:
             self.index_disk_bytes += weight * entries * row_disk_bytes(len(key) + entry_bytes, 0)
 
     def is_outdated(self, state: GroupState) -> bool:
-        """Building an index changes the size, and no revision. Replacing records may do the reverse."""
+        """Whether the group has changed enough for a new sample. An index build changes its size, but no revision."""
         if max(state.bytes, self.state.bytes) <= UNSAMPLED_BYTES_MAX:
             return False
         is_resized = abs(state.bytes - self.state.bytes) > RENEWAL_SHARE * self.state.bytes
@@ -150,7 +150,7 @@ class ReplicaSizes:
         return max(0, self._engine.stats().disk_bytes - self._engine.reusable_bytes())
 
     def recent_engine_bytes(self) -> int:
-        """`engine_bytes`, at most `REPORTED_BYTES_S` old."""
+        """The result of `engine_bytes`, cached for `REPORTED_BYTES_S`."""
         if self._clock.now() - self._reported_bytes_at >= REPORTED_BYTES_S:
             self._reported_bytes = self.engine_bytes()
             self._reported_bytes_at = self._clock.now()

@@ -155,7 +155,7 @@ class ReplicaSet:
             self._report("lost_replica_kept", group=group, reason=self.records[group].reason)
 
     def _open(self, group: int, record: ReplicaRecord, may_vote_from: float) -> Replica[PendingCommand]:
-        """Raises RaftStateLost."""
+        """Load a replica, and its state machine if its rows are usable. Raises RaftStateLost."""
         state = record.last_valid_state
         if record.status == HEALTHY:
             try:
@@ -173,7 +173,7 @@ class ReplicaSet:
         return self.replicas[group]
 
     def _make_state_machine(self, group: int, state: GroupState) -> StateMachine:
-        """Raises Damaged."""
+        """The state machine for a group's rows. Raises Damaged."""
         if group != SYSTEM_GROUP:
             return RecordStateMachine(group=group, state=state, reader=self._engine)
         topology = load_topology(self._engine)
@@ -261,7 +261,7 @@ class ReplicaSet:
             replica.record_snapshot_progress(node_id, index, self._clock.now())
 
     def request_sync(self) -> asyncio.Event:
-        """The event is set when everything that has been written so far is durable."""
+        """Ask for a sync. The returned event is set when everything written so far is durable."""
         synced = asyncio.Event()
         self._write_loop.call_after_sync(synced.set)
         return synced

@@ -90,7 +90,7 @@ PENDING_TRANSACTIONS_INTERVAL_S = 0.125
 """How often a leader looks for overdue transactions, while it has none and while it has some. A tick must follow."""
 
 TICK_WORK = 128
-"""Of ticking one replica."""
+"""The work of ticking one replica, in the units of a `Slice`."""
 
 SYNC_STUCK_S = 1.0
 """If a sync takes longer, the node transfers its leaderships."""
@@ -272,7 +272,7 @@ class Replication:
         )
 
     def set_feature_level(self, level: int) -> None:
-        """Set the level that all nodes support, and that this node's folder is pinned to."""
+        """Set the feature level that all nodes support, and that this node's data directory is pinned to."""
         self._applier.may_divide_entries = level >= DIVIDED_ENTRIES_LEVEL
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
         self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
@@ -343,7 +343,7 @@ class Replication:
                     if cache_bytes < BYTES_IN_MEMORY_MAX:
                         replica.log.evict(replica.applied_index, cache_bytes)
                     if looks_at_logs and self._applier.has_log_to_compact(replica):
-                        self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
+                        self.write_loop.schedule(replica.group)  # an idle group has no other reason for a group commit
                         self._look_at_logs_at = -inf
             self._tick_stuck_sync(now)
             self.write_loop.measure_backlog()

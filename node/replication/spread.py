@@ -20,9 +20,10 @@ Place = tuple[str, ...]
 
 
 class Spread:
-    """The smallest next changes of a group that need no place which neither its voters nor its targets need.
+    """Finds the smallest next change of a group's voters that adds no *vital* place (see `vital_places`).
 
-    The change to exactly the targets is one of them, so a group gets there. `is_able` says whether a member works.
+    Places that are vital to the present voters or to the targets are allowed, so a group can always reach its targets.
+    `is_able` says whether a member works.
     """
 
     def __init__(

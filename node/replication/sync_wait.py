@@ -19,7 +19,7 @@ PAUSE_S = 0.25
 
 
 class SyncWait:
-    """The loop waits at most `wait_s_max` for a sync; 0 means never."""
+    """Lets the event loop block for at most `wait_s_max` per sync while most syncs are fast; 0 means never."""
 
     def __init__(self, wait_s_max: float) -> None:
         self._wait_s_max = wait_s_max

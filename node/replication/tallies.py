@@ -1,8 +1,8 @@
-"""Keeps, for each replica and each prefix with a quota, the bytes of its records. See node/usage/.
+"""Counts the bytes of the records in each replica under each prefix with a quota. See node/usage/.
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
-leader has its figures at once. Tallies are not replicated: no row of a group and no outcome depends on them. Each batch
-stores the tallies that it changes, so they survive a crash.
+leader has its figures at once. The counters are not replicated: no row of a group and no outcome depends on them. Each
+batch stores the counters that it changes, so they survive a crash.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from ..storage.keyspace import PREFIX_BYTES, Kind, group_of, keys_with_prefix, r
 
 ROWS_PER_READ = 128
 BYTES_PER_READ = 64 * KIB
-"""One step of a slice."""
+"""The limits of one scan, while a new counter reads the existing rows."""
 
 _ROW = int(Kind.ROW)
 _STATE = int(Kind.STATE)
@@ -38,9 +38,10 @@ _OVERHEAD_BYTES = PREFIX_BYTES + ENTRIES_AT
 
 @dataclass(slots=True)
 class Tally:
-    """`used_bytes` are those of the rows before the stored key `position`, which reaches `end` when all are read.
+    """The usage counter of one prefix in one replica.
 
-    `machine` stands for the rows: a snapshot replaces both.
+    `used_bytes` covers the rows before the stored key `position`, which reaches `end` when all are read. `machine`
+    identifies the rows, because a snapshot replaces both.
     """
 
     group: int
@@ -55,24 +56,24 @@ class Tally:
 
 
 class Tallies:
-    """The tallies of a node. `machines` has the state machines of its healthy replicas."""
+    """The usage counters of a node. `machines` has the state machines of its healthy replicas."""
 
     def __init__(self, engine: Engine, machines: Mapping[int, StateMachine]) -> None:
         self.prefixes: tuple[bytes, ...] = ()
         self._engine = engine
         self._machines = machines
         self._tallies: dict[bytes, Tally] = {}
-        """By the stored key with which their rows begin."""
+        """The counters, by the stored key with which their rows begin."""
         self._lengths: list[int] = []
-        """Of those keys, ascending."""
+        """The distinct lengths of those keys, ascending."""
         self._tallied: dict[int, StateMachine] = {}
         self._unsaved: defaultdict[int, dict[bytes, None]] = defaultdict(dict)
-        """By group, the tallies that the engine has otherwise, or has although they are gone."""
+        """By group, the counters whose stored value is outdated or must be deleted."""
         self._serial = 0
         self._has_work = asyncio.Event()
 
     def set_prefixes(self, prefixes: Iterable[bytes]) -> None:
-        """Keep tallies of just these prefixes."""
+        """Count the usage of exactly these prefixes."""
         if (wanted := tuple(prefixes)) != self.prefixes:
             self.prefixes = wanted
             self._lengths = sorted({PREFIX_BYTES + len(prefix) for prefix in wanted})
@@ -84,13 +85,13 @@ class Tallies:
             self._renew()
 
     def of(self, group: int, prefix: bytes) -> Tally:
-        """That of a healthy replica of a partition. Call `follow_replicas` after the last await."""
+        """The counter of a prefix in a healthy replica of a partition. Call `follow_replicas` after the last await."""
         tally = self._tallies[row_key(group, prefix)]
         assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
         return tally
 
     def resume(self, saved: Mapping[bytes, SavedTally | None]) -> None:
-        """Continue the stored tallies that are those of the rows. Call it before the replicas apply anything."""
+        """Continue from the stored counters that match the rows. Call it before the replicas apply anything."""
         self.follow_replicas()
         readable = sorted((each.serial, start, each) for start, each in saved.items() if each is not None)
         newest = {group_of(start): each.state for _, start, each in readable}
@@ -107,7 +108,7 @@ class Tallies:
                 self._has_work.set()
 
     def _state_of(self, group: int) -> bytes:
-        """From memory, like the tallies: after a failure, both may include a batch that was not written."""
+        """The header of a group's state. It is from memory, like the counters: both may include a failed batch."""
         machine = self._machines.get(group)
         return b"" if machine is None else add_checksum(machine.state.SerializeToString())[:HEADER_BYTES]
 
@@ -129,7 +130,7 @@ class Tallies:
         self._has_work.set()
 
     def add_changes(self, staged: StagedBatch) -> None:
-        """Count a batch of applied entries, and add the tallies to it. It must be written before the next await."""
+        """Count a batch of applied entries, and add the counters to it. It must be written before the next await."""
         if not self._tallies:
             return
         for state_key in self._count(staged):
@@ -139,7 +140,7 @@ class Tallies:
             self._stage(group, (staged.changes[state_key] or b"")[:HEADER_BYTES], staged.changes)
 
     def _count(self, staged: StagedBatch) -> list[bytes]:
-        """Returns the keys of the states in the batch. No row changes without that of its group."""
+        """Count the changed rows. Returns the keys of the states in the batch; a row never changes without one."""
         # Every replica runs this for every write, so the usual cases call no function.
         tallies = self._tallies
         lengths = self._lengths
@@ -172,7 +173,7 @@ class Tallies:
         return state_keys
 
     def _stage(self, group: int, state: bytes, changes: dict[bytes, bytes | None]) -> None:
-        """Store all unsaved tallies of a group together, because the newest one vouches for the others."""
+        """Stage all unsaved counters of a group together, because the newest one vouches for the others."""
         self._serial += 1
         starts = self._unsaved.pop(group, {})
         if group != SYSTEM_GROUP and self.prefixes and self._tallies.keys().isdisjoint(starts):
@@ -185,14 +186,14 @@ class Tallies:
             changes[TALLY_PREFIX + start] = saved
 
     def _save(self, group: int) -> None:
-        """Call `follow_replicas` after the last await. Raises EngineFailed."""
+        """Store a group's unsaved counters. Call `follow_replicas` after the last await. Raises EngineFailed."""
         if self._unsaved.get(group):
             batch = WriteBatch()
             self._stage(group, self._state_of(group), batch.changes)
             self._engine.write(batch)
 
     async def run(self) -> None:
-        """Read the rows of new tallies, until cancelled. They take turns, so a large prefix delays no small one."""
+        """Read the rows of new counters, until cancelled. They take turns, so a large prefix delays no small one."""
         while True:
             await self._has_work.wait()
             self._has_work.clear()

@@ -1,6 +1,6 @@
 """How a write becomes durable: one loop stores and applies the Raft logs of all groups of a node.
 
-A command passes through these steps. Each step handles all groups that have work:
+One round of the loop, a *cycle*, is a group commit. Each of its steps handles all groups that have work:
 
 1. **Append.** A leader puts the queued commands of its group into one log entry, and sends it to the followers at once,
    in parallel with its own disk write (Ongaro's dissertation, section 10.2.1).
@@ -57,7 +57,7 @@ RARE_WRITES_S = 0.3
 """If followers have applied nothing for this long, waiting for the next tick would not make their batch larger."""
 
 CYCLE_S_PER_COMMAND = 0.00005
-"""The minimum interval between two write cycles, for each pending command.
+"""The minimum interval between two group commits, for each pending command.
 
 It is well below the CPU time that a command needs, so on average no command waits longer than it would wait for the
 processor. Commands that arrive in this interval share one write, one sync and one frame for each node
@@ -82,7 +82,7 @@ BACKLOG_CHECK_S = 0.05
 """How often a paused write looks at the backlog again."""
 
 PROBE_KEY = node_key("probe")
-"""Has no row. Deleting it gives a sync something to do."""
+"""A key without a row. Deleting it gives a sync something to do."""
 
 
 class RaftTransport(Protocol):
@@ -92,7 +92,7 @@ class RaftTransport(Protocol):
         """Send a message with the next frame. It is dropped if there is no session with the peer."""
 
     def send_all(self, messages: Iterable[tuple[str, RaftMessage]]) -> None:
-        """As `post` for each peer and message, when no further ones follow soon: the frames may leave at once."""
+        """`post` each message to its peer. No further messages follow soon, so the frames may leave at once."""
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """Send a heartbeat at once. It may be lost."""
@@ -105,7 +105,7 @@ class RaftTransport(Protocol):
 
 
 class WriteLoop:
-    """Runs the write cycles of a node. `run` is the loop. All other methods run between its awaits."""
+    """Runs the group commits of a node. `run` is the loop. All other methods run between its awaits."""
 
     def __init__(
         self,
@@ -148,7 +148,7 @@ class WriteLoop:
         self.before_write: list[Callable[[WriteBatch], None]] = []
         """Scrubs get each write of a cycle while the engine still has the old rows, and may add a node record."""
         self.observe_batch: Callable[[WriteBatch], None] | None = None
-        """While there are snapshots, gets each write of a cycle. No other changes the rows of a healthy replica."""
+        """Gets each write of a cycle during snapshot transfers. No other write changes a healthy replica's rows."""
         self._sync_task: asyncio.Task[None] | None = None
         self._syncing: Sequence[tuple[Replica[PendingCommand], Writes]] = ()
         """What the running sync makes durable."""
@@ -161,7 +161,7 @@ class WriteLoop:
         self.entry_timer = EntryTimer()
         self.sync_times = Histogram()
         self.apply_times = Histogram()
-        """Of each engine write that applies entries, with the work that has prepared it."""
+        """The duration of each engine write that applies entries, with the work that has prepared it."""
         self.compaction_backlog = engine.compaction_backlog()
 
     @property
@@ -175,7 +175,7 @@ class WriteLoop:
         return self.compaction_backlog > BACKLOG_STORED_MAX
 
     def catching_up(self) -> set[int]:
-        """See `Applier`."""
+        """The groups that write postponed index rows in the next cycles."""
         return self._applier.catching_up()
 
     def measure_backlog(self) -> None:
@@ -200,7 +200,7 @@ class WriteLoop:
     # The cycle
 
     async def run(self) -> None:
-        """Run write cycles until cancelled.
+        """Run group commits until cancelled.
 
         Raises EngineFailed, which must stop the node. Pending commands are not answered then.
         """
@@ -407,7 +407,7 @@ class WriteLoop:
             self._sync_task.add_done_callback(partial(self._note_end_of_sync, now))
 
     def _note_end_of_sync(self, started_at: float, _: "asyncio.Task[None]") -> None:
-        """A long cycle continues after the sync only later, which is not the fault of the disk."""
+        """Time a sync when it ends. A long cycle notices the end only later, which is not the fault of the disk."""
         self._ended_sync_s = self._clock.now() - started_at
         self._wake.set()
 
@@ -510,7 +510,7 @@ class WriteLoop:
         self._send_outbox()
 
     def schedule(self, group: int) -> None:
-        """Have the replica of the group store what it has in the next write cycle."""
+        """Have the replica of the group store what it has in the next group commit."""
         self._to_write[group] = None
         self._wake.set()
 
@@ -528,7 +528,7 @@ class WriteLoop:
         self.schedule(group)
 
     def schedule_deferred(self) -> None:
-        """Have followers apply their deferred entries in the next write cycle."""
+        """Have followers apply their deferred entries in the next group commit."""
         if self._deferred:
             self._to_apply |= self._deferred
             self._deferred = {}
@@ -536,7 +536,7 @@ class WriteLoop:
             self._wake.set()
 
     def schedule_rare_deferred(self, now: float) -> None:
-        """`schedule_deferred`, if writes are too rare to be applied in bulk."""
+        """Have followers apply their deferred entries, if writes are too rare to be applied in bulk."""
         if now - self._deferred_applied_at >= RARE_WRITES_S:
             self.schedule_deferred()
 
@@ -549,7 +549,7 @@ class WriteLoop:
             self._transport.post(target, message)
 
     def _send_outbox(self) -> None:
-        """Called in the same callback that has made the messages: no heartbeat or new session has come since."""
+        """Send the collected messages, in the callback that made them: no heartbeat or new session has come since."""
         messages, self._outbox = self._outbox, None
         if messages:
             self._transport.send_all(messages)

@@ -1,7 +1,8 @@
-"""Slows the writers of a group while they outrun its repair (precedence.py), as a last resort.
+"""Slows the writers of a group, as a last resort, while they outrun a snapshot transfer that repairs it.
 
-Chunks that make up for writes are urgent, and wait for no rate limit. So writers outrun a copy only if the network, the
-target or this event loop can't go faster. They then get half of the stream. See docs/internals/consensus.md.
+Writers *outrun* a transfer if they change rows faster than it sends them. Chunks that resend such rows are *urgent*,
+and wait for no rate limit. So that happens only if the network, the target or this event loop can't go faster. Writers
+then get half of the stream. See precedence.py and docs/internals/consensus.md.
 """
 
 import asyncio
@@ -11,13 +12,13 @@ from ..replication.write_loop import WriteLoop
 from ..runtime.clock import Clock
 
 WRITERS_SHARE = 0.5
-"""Of the chunks of a copy that is outrun. Raising it lengthens the copy, which would never end at 1."""
+"""The writers' share of the chunks of an outrun transfer. Higher lengthens the transfer; at 1 it would never end."""
 
 LEAD_CHUNKS_MAX = 16
 """By how much writers may exceed their share before they wait. Lowering it: short bursts wait, too."""
 
 WAIT_S_MAX = 0.5
-"""After this time the group gets an extra write cycle, so that small writes pass while a burst is made up for. If no
+"""After this time the group gets an extra group commit, so that small writes pass while a burst is made up for. If no
 chunk was sent meanwhile, the brake is released, so that a target that hangs fails no request."""
 
 PRIORITY_S = 1.0
@@ -25,7 +26,7 @@ PRIORITY_S = 1.0
 
 
 class Brake:
-    """Compares what writers add to one copy with what it sends. Both are counted in chunks."""
+    """Suspends a group's writes while they add too much to one transfer. Both sides are counted in chunks."""
 
     def __init__(self, *, group: int, write_loop: WriteLoop, clock: Clock) -> None:
         self._group = group
@@ -35,15 +36,15 @@ class Brake:
         self._lead_at_extra_cycle = inf
         """The next extra cycle waits until the stream has made up for the last, or they alone might outrun it."""
         self._is_hurrying = False
-        """Whether the last chunk was urgent. Writers never wait for a copy that waits for its rate limit."""
+        """Whether the last chunk was urgent. Writers never wait for a transfer that waits for its rate limit."""
         self._has_sent = False
-        """Since the timer was started."""
+        """Whether a chunk has been sent since the timer was started."""
         self._timer: asyncio.TimerHandle | None = None
         self._released_at = -inf
 
     @property
     def has_priority(self) -> bool:
-        """Whether the copy must go as fast as it can, because writers wait for it."""
+        """Whether the transfer must go as fast as it can, because writers wait for it."""
         return self._timer is not None or self._clock.now() - self._released_at < PRIORITY_S
 
     def count_written(self, chunks: float) -> None:
@@ -64,7 +65,7 @@ class Brake:
             self._release()
 
     def reset(self) -> None:
-        """The copy has caught up with the writers or is no repair, or its stream has ended."""
+        """Release the writers, because the transfer has caught up with them, is no repair, or has lost its stream."""
         self._is_hurrying = False
         self._lead = 0.0
         self._release()

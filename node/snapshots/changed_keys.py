@@ -1,4 +1,4 @@
-"""The keys that a live copy must send again.
+"""The keys that a snapshot transfer must send again, because they were written after it had sent them.
 
 They pile up while its stream is broken or outrun. Merged into ranges, the keys of random writes would soon cover the
 whole group. So they are compressed instead, to about a tenth of their size in a set. Pure.
@@ -10,15 +10,14 @@ from collections import deque
 from msgspec import msgpack
 
 RECENT_BYTES_MAX = 128 * 1024
-"""So many bytes of keys are compressed together. Raising it: popular keys are sent less often, and the step takes
-longer."""
+"""The bytes of keys that are compressed into one *pack*. Higher: hot keys are resent less often, in longer steps."""
 
 PACKS_WAITING_MAX = 4
-"""With more, the keys are due whatever was noted of their rows, which may have grown since. They alone fill a chunk."""
+"""More packs are due whatever size was noted for their rows, which may have grown. Their keys alone fill a chunk."""
 
 
 class ChangedKeys:
-    """A key is taken at least once after each `add`.
+    """A compact queue of changed keys. `take` returns a key at least once after each `add`.
 
     >>> keys = ChangedKeys()
     >>> [keys.add(key, 0.5) for key in (b"b", b"a", b"b")], keys.is_due
@@ -29,24 +28,24 @@ class ChangedKeys:
 
     def __init__(self) -> None:
         self._recent: dict[bytes, float] = {}
-        """With the part of a chunk that was counted for each."""
+        """The keys that are not packed yet, each with the fraction of a chunk that was counted for its row."""
         self._recent_bytes = 0
         self._owed_chunks = 0.0
         self._packed: deque[bytes] = deque()
         self.packed_bytes = 0
         self._next: list[bytes] = []
-        """In descending order. Neighbours travel together, so that both engines need fewer pages."""
+        """The next keys to take, last first. Neighbours travel together, so that both engines need fewer pages."""
 
     def __bool__(self) -> bool:
         return bool(self._next or self._packed or self._recent)
 
     @property
     def is_due(self) -> bool:
-        """Whether the rows fill a chunk. A rest waits, or it would take what the brake leaves to the walk."""
+        """Whether the rows fill a chunk. Fewer wait, or they would take the chunks that the brake leaves for others."""
         return self._owed_chunks >= 1 or len(self._packed) > PACKS_WAITING_MAX
 
     def count_chunk(self) -> None:
-        """The keys of one chunk were taken."""
+        """Record that the keys for one chunk were taken."""
         self._owed_chunks = max(0.0, self._owed_chunks - 1) if self else 0.0
 
     def add(self, key: bytes, chunks: float) -> float:

@@ -1,7 +1,7 @@
 """Divides the rows of a group into the chunks of a snapshot, and validates received chunks.
 
 Each checksum covers the chunk and the checksum of the previous one, so that a damaged, missing, repeated or misplaced
-chunk is detected. All rows must belong to the group. Loops over the rows of a live copy run in C. Pure. See
+chunk is detected. All rows must belong to the group. Loops over the rows of a live transfer run in C. Pure. See
 docs/internals/consensus.md.
 """
 
@@ -91,9 +91,9 @@ def make_chunk(
 
 
 def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> None:
-    """Raises InvalidChunk unless this is the chunk of the copy `view` that follows `previous_checksum`.
+    """Check that this chunk follows `previous_checksum` in the transfer `view`. Raises InvalidChunk.
 
-    `view` is 0 if the chunk begins a new copy.
+    `view` is 0 if the chunk begins a new transfer.
     """
     if chunk.view == 0 or (view and chunk.view != view):
         raise InvalidChunk(f"the chunk belongs to copy {chunk.view}, but {view or 'a new one'} was requested")
@@ -124,7 +124,7 @@ def batch_of(chunk: SnapshotChunk, group: int, after_key: bytes) -> WriteBatch:
 
 
 def table_part_of(chunk: SnapshotChunk, group: int, offset: int) -> TablePart | None:
-    """`offset` is the size of the incomplete table that has arrived, or 0. Raises InvalidChunk."""
+    """The chunk's part of a table file, if any, after the `offset` bytes that have arrived. Raises InvalidChunk."""
     if not (encoded := chunk.table_part):
         return None
     try:
@@ -185,7 +185,7 @@ class SnapshotRows:
         """A scan counts only the bytes of values. So where keys are long, it asks for fewer rows."""
         self._bytes_read = self._disk_bytes_read = 0
         self.range_bytes_read = 0
-        """Of the kind of rows that the walk is in."""
+        """The bytes read so far of the kind of rows that the walk is in."""
 
     @property
     def is_at_end(self) -> bool:
@@ -193,7 +193,7 @@ class SnapshotRows:
 
     @property
     def position(self) -> bytes:
-        """The walk has passed all lower keys, and no other."""
+        """The key at which the walk continues. It has passed all lower keys, and no other."""
         return self._ranges[0][0] if self._ranges else b"\xff"
 
     @property

@@ -13,14 +13,14 @@ from ..storage.tables import TablePart
 from .chunks import InvalidChunk, batch_of, group_state_of, table_part_of, validate_chunk
 
 RATE_WINDOW_S = 10.0
-"""The rate of a copy is an average over about this time."""
+"""The rate of a transfer is an average over about this time."""
 
 RATE_COVERED_S_MIN = 1.0
 """The first chunks arrive at once, which says nothing about the rate."""
 
 
 class HoldReason(StrEnum):
-    """What holds a copy up. docs/operate/troubleshoot.md says what to do about each."""
+    """What holds a transfer up. docs/operate/troubleshoot.md says what to do about each."""
 
     NO_ROOM = "NO_ROOM"
     SLOW_DISK = "SLOW_DISK"
@@ -69,11 +69,11 @@ class Installation:
     table_engine: str = ""
     """The name of the target's engine, if it accepts table files."""
     table_part: TablePart | None = None
-    """From the last chunk."""
+    """The part of a table file in the last chunk, if it had one."""
     table_offset: int = 0
     tables: int = 0
     state: GroupState | None = None
-    """The newest that has arrived. It belongs to the rows only when the snapshot is complete."""
+    """The newest group state that has arrived. It belongs to the rows only when the snapshot is complete."""
     view: int = 0
     is_live: bool = False
     after_key: bytes = b""
@@ -82,11 +82,11 @@ class Installation:
     is_complete: bool = False
     rows: int = 0
     bytes: int = 0
-    """A table counts with the size of its rows, like the estimates of what remains."""
+    """The bytes received. A table file counts with the size of its rows, like the estimates of what remains."""
     walked_bytes: int = 0
-    """Without the chunks that only replace rows, which in a long copy can be many times the replica."""
+    """`bytes` without the chunks that only replace rows, which in a long transfer can be many times the replica."""
     is_behind_walk: bool = False
-    """Whether the last chunk was such a one."""
+    """Whether the last chunk only replaced rows."""
     receiving_s: float = 0.0
     """How long the chunks have taken, without interruptions."""
     disk_bytes: int = 0
@@ -97,7 +97,7 @@ class Installation:
     """The size of the target's engine before the first row was written."""
     received: RecentRate = field(default_factory=RecentRate)
     gained: RecentRate = field(default_factory=RecentRate)
-    """Without the rows that are sent again, which bring the end no nearer."""
+    """The rate without the rows that are sent again, which bring the end no nearer."""
     outrun_since: float | None = None
     """Set while the source reports that writes outrun the transfer."""
 
@@ -167,13 +167,13 @@ class Installation:
 
 @dataclass(eq=False)
 class SnapshotNeed:
-    """A replica that leaders offer snapshots to. It outlasts installations, so that it shows those that repeat."""
+    """A replica's need for a snapshot. It outlasts installations, and so reveals attempts that keep failing."""
 
     source: str
     replica_id: int | None
     offered_at: float
     progress_at: float
-    """When the replica last got nearer to its rows, or waited only for other copies."""
+    """When the replica last got nearer to its rows, or waited only for other transfers."""
     obstacle: Obstacle | None = None
     """What it has waited for since then."""
     attempts: int = 0
@@ -185,7 +185,7 @@ class SnapshotNeed:
     """What an installation has needed when it ran out of room, and what its source had estimated."""
     retry_at: float = -inf
     has_table_failed: bool = False
-    """Further installations then ask for rows."""
+    """Whether a table file has failed. Further installations then ask for rows."""
     other_source: str = ""
     """The voter that was last asked instead of an unsafe leader."""
     lost_sources: set[str] = field(default_factory=set)

@@ -33,17 +33,18 @@ INSTALLS_MAX = 2
 """Installations that run at the same time on a node. Other groups wait, except in `run_repairs`."""
 
 UNSYNCED_BYTES_MAX = 1024 * 1024
-"""After so many bytes the installer waits for its last sync, and asks for the next. Limits how long a sync, and so a
-command, can take."""
+"""After this many bytes the installer waits for its last sync, and asks for the next. Limits how long a sync, and so a
+command, can take.
+"""
 
 BACKLOG_COPIED_MAX = 0.8 * BACKLOG_ADMITTED_MAX
-"""With a higher backlog of compactions, copies wait. Otherwise they would make this node refuse commands."""
+"""With a higher backlog of compactions, transfers wait. Otherwise they would make this node refuse commands."""
 
 CHUNK_TIMEOUT_S = 10.0
 """A stream that delivers no chunk within this time is broken."""
 
 CHUNK_S_MAX = 2.0
-"""A longer time between two chunks counts as an interruption, which a copy from another source would not repeat."""
+"""A longer time between two chunks counts as an interruption, which a transfer from another source would not repeat."""
 
 PROGRESS_TIMEOUT_S = 30.0
 """A broken stream is resumed for at least this time, unless another leader offers a snapshot."""
@@ -146,7 +147,7 @@ class SnapshotInstaller:
         need.is_met = False
         if group in self._queue and not need.obstacle:
             need.advance(now)
-        elif group in self._queue:  # after a failure, only copies that move excuse it: all may be failing in turn
+        elif group in self._queue:  # after a failure, only transfers that move excuse it: all may be failing in turn
             need.progress_at = max(self._needs[each].progress_at for each in (group, *self._reservations))
         if group not in self.counts.running and now >= need.retry_at:
             self._queue[group] = None
@@ -169,7 +170,7 @@ class SnapshotInstaller:
             await self._install_next(is_repair_only=False)
 
     async def run_repairs(self) -> None:
-        """Like `run`, in an extra slot that lets repairs pass outrun moves, which may never end.
+        """Install snapshots in an extra slot, which lets repairs pass outrun moves that may never end.
 
         A new replica does not know its group's voters, so each source is asked whether its snapshot is a repair.
         """
@@ -235,7 +236,7 @@ class SnapshotInstaller:
             need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
 
     def accepts_tables(self, group: int) -> bool:
-        """On a full disk, there may be no room for the flush that table files need."""
+        """Whether this node takes table files. They need fast syncs, and disk space for a flush."""
         return not self._disk_reserve.is_short and self._replica_set.replicas[group].support.best_sync_s <= SYNC_S_MAX
 
     def _choose_tables(self, installation: Installation) -> None:
@@ -274,7 +275,7 @@ class SnapshotInstaller:
             self._log.outrun(installation)
 
     async def _release(self, installation: Installation) -> None:
-        """Let the source forget a live copy. If that fails, it does so after `COPY_KEEP_S`."""
+        """Let the source forget a live transfer. If that fails, it does so after `COPY_KEEP_S`."""
         if not installation.is_live:
             return
         request = SnapshotRequest(group=installation.group, view=installation.view, is_release=True)
@@ -309,7 +310,7 @@ class SnapshotInstaller:
             await self._clock.sleep(RESUME_PAUSE_S)
 
     def _patience_s(self, installation: Installation) -> float:
-        """A source may be gone for good. It is waited for as long as it would take to get as far with another."""
+        """How long to wait for a silent source: as long as it would take to get as far with another."""
         invested_s = min(installation.receiving_s, COPY_KEEP_S) if installation.is_live else 0.0
         has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}
         return invested_s if has_other_source else max(invested_s, PROGRESS_TIMEOUT_S)
@@ -407,7 +408,7 @@ class SnapshotInstaller:
         return worked_s
 
     async def _take_room(self, installation: Installation, size: int) -> None:
-        """Raises NoRoom."""
+        """Charge a chunk to the reserved disk space, waiting briefly if that is used up. Raises NoRoom."""
         give_up_at = self._clock.now() + ROOM_WAIT_S
         reservation = self._reservations[installation.group]
         use = reservation.use_again if installation.is_behind_walk else reservation.use

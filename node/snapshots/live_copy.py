@@ -1,4 +1,7 @@
-"""Cuts the chunks of a group that changes meanwhile, so that its copy is the state at the end.
+"""Produces the chunks of a snapshot while its group changes, so that the target ends with the latest state.
+
+The *walk* scans the rows in key order. Keys written behind it are *changed*, and are sent again. Keys written during
+the export of table files are *held* until it ends (table_walk.py).
 
 The invariant: after all chunks so far, the target has the current row of each key that the walk has passed and that is
 not noted as changed or held, and no row of a key that the walk has not passed. Each chunk is read in one callback, so a
@@ -28,7 +31,7 @@ CHANGED_ROW_COST = 2
 
 
 class LiveCopy:
-    """One copy of a group. It must get each write of the engine that `reader` reads."""
+    """The source's side of one snapshot transfer. `note` must get each write of the engine that `reader` reads."""
 
     def __init__(self, *, copy_id: int, group: int, reader: Reader, tables: TableWalk | None = None) -> None:
         self._tables = tables
@@ -40,7 +43,7 @@ class LiveCopy:
         self.changed = ChangedKeys()
         self._deleted_ranges: list[KeyRange] = []
         self._chunks_ahead = 0.0
-        """What was written ahead of the walk. It must pass as much, or it might chase appended rows for ever."""
+        """The chunks written ahead of the walk. It must read as many, or it might chase appended rows forever."""
         self._sent: deque[tuple[int, SnapshotChunk, int]] = deque()
         """The last chunks, each between the checksum before it and its size."""
         self._sent_bytes = 0
@@ -55,7 +58,7 @@ class LiveCopy:
         return self.changed.packed_bytes + (self._tables.held.packed_bytes if self._tables else 0)
 
     def note(self, batch: WriteBatch) -> float:
-        """Note a write of the engine. Returns by how many chunks it lengthens the copy, at most."""
+        """Note a write of the engine. Returns by how many chunks it lengthens the transfer, at most."""
         position, rows_max, bytes_max = self.walk.position, chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
         for deleted_start, deleted_end in batch.range_deletes:
             within = [(max(start, deleted_start), min(end, deleted_end)) for start, end in self._ranges.items()]
@@ -85,12 +88,12 @@ class LiveCopy:
         return self._tables.prepare(self.walk, self.changed)
 
     def check_export(self, *, has_room: bool) -> None:
-        """See `TableWalk.check_export`."""
+        """Abandon the export of table files if its checkpoint fills the disk or is not being read."""
         if self._tables:
             self._tables.check_export(self.changed, has_room=has_room)
 
     def next_chunk(self) -> SnapshotChunk:
-        """Raises Damaged, after which the copy can't go on."""
+        """The next chunk, with its checksum. Raises Damaged, after which the transfer can't go on."""
         self.child_cpu_s = 0.0
         chunk = self._lost.popleft() if self._lost else self._cut()
         chunk.checksum = checksum_of(chunk, self._checksum)
@@ -116,7 +119,7 @@ class LiveCopy:
         return self._checksum == request.after_checksum
 
     def close(self) -> None:
-        """Free the memory, even if a stream that hangs still refers to the copy."""
+        """Free the memory, even if a stream that hangs still refers to the transfer."""
         self._sent.clear()
         self._lost.clear()
         if self._tables:
@@ -125,7 +128,7 @@ class LiveCopy:
         self.changed = ChangedKeys()
 
     def _cut(self) -> SnapshotChunk:
-        """Changed rows go first, so that their keys do not pile up."""
+        """Build a new chunk. Changed rows go first, so that their keys do not pile up."""
         are_changes_due = self.changed.is_due
         part = self._tables.take(self.walk, self.changed) if self._tables and not are_changes_due else None
         is_keepalive = self._tables is not None and self._tables.is_waiting and not (part or are_changes_due)
@@ -136,7 +139,7 @@ class LiveCopy:
         rows = [] if part or are_changes_due or is_keepalive else self.walk.next_rows()
         is_urgent = not (rows or part) or self._chunks_ahead >= 1
         if is_keepalive:
-            is_urgent = False  # the copy waits for its child, so writers neither outrun it nor should wait for it
+            is_urgent = False  # the transfer waits for its child, so writers neither outrun it nor should wait for it
         elif rows or part:
             changes.keys.extend(map(key_of, rows))
             changes.values.extend(map(value_of, rows))
@@ -157,7 +160,7 @@ class LiveCopy:
         return chunk
 
     def _read_changed(self, changes: RowChanges) -> None:
-        """One by one, because any of the rows may be large."""
+        """Read changed rows into a chunk, one by one because any of them may be large."""
         rows_left, bytes_left = chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
         position = self.walk.position
         while self.changed and rows_left > 0 and bytes_left > 0:

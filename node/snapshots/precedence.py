@@ -1,6 +1,6 @@
 """Decides who waits when writers and a snapshot transfer compete: writers for a repair, otherwise the transfer (P22).
 
-See docs/internals/consensus.md.
+A *repair* replaces a voter that the group has lost; any other transfer is a *move*. See docs/internals/consensus.md.
 """
 
 from ...ring.topology import NodeState
@@ -15,7 +15,7 @@ it. Lower: a cluster that is merely busy moves no data."""
 
 
 class Precedence:
-    """Answers for the source of transfers, which need not be the leader."""
+    """Classifies a transfer from the view of its source, which need not be the leader."""
 
     def __init__(self, replication: Replication) -> None:
         self._replicas = replication.replica_set.replicas

@@ -8,19 +8,19 @@ from ..runtime.events import EventLog
 from .installation import HoldReason, Installation, Obstacle, SnapshotNeed
 
 HELD_S = 5.0
-"""Shorter pauses, such as for a sync, belong to every copy."""
+"""A transfer without progress for this long is reported as held up. Shorter pauses, as for a sync, are normal."""
 
 STALLED_S = 60.0
-"""Longer than an election, a restart of the source or a new connection takes."""
+"""A transfer without progress for this long is stalled. An election, a restart or a new connection takes less."""
 
 STALLED_ATTEMPTS = 3
-"""One failure explains a second attempt. A copy that loops receives data all the time, so only this reveals it."""
+"""A transfer that has begun this often is stalled too. It receives data all the time, so only this reveals it."""
 
 OUTRUN_REMEDY = "write less for a while, or give its source and target more bandwidth, CPU or disk throughput"
 
 
 def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
-    """`running` is the installation that has begun to write, if there is one."""
+    """The status of a replica's snapshot transfer. `running` is the installation that has begun to write, if any."""
     copy = CopyState(group=group, source_id=need.other_source or need.source, attempts=need.attempts)
     idle_s = now - need.progress_at
     is_repeating = need.attempts >= STALLED_ATTEMPTS

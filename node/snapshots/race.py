@@ -1,10 +1,10 @@
 """Paces a snapshot transfer that may not throttle writers, and detects that they outrun it. Pure."""
 
 WINDOW_S = 10.0
-"""A shorter window reports bursts. A longer one delays the report, and its end."""
+"""Writes and sent chunks are compared over this time. Shorter reports bursts; longer delays the report and its end."""
 
 WRITTEN_SHARE_MIN = 0.75
-"""Of the chunks sent. It is below 1 because writes to keys that already wait to be sent are not counted."""
+"""Writes outrun a transfer from this share of the chunks sent. It is below 1, as rewritten keys count only once."""
 
 FIRST_PAUSE_S = 1.0
 PAUSE_S_MAX = 3.0

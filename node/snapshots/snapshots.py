@@ -1,4 +1,4 @@
-"""Builds the parts that copy groups: to replicas that need more than the log has, and from other nodes."""
+"""Builds and runs both sides of a node's snapshot transfers: sending them, and installing them."""
 
 import asyncio
 from collections.abc import Sequence
@@ -57,7 +57,7 @@ class Snapshots:
         self._installer_tasks.append(self._supervisor.spawn("snapshot_repairs", self.installer.run_repairs()))
 
     async def stop(self) -> None:
-        """End all copies. They start again on another node, or after the restart."""
+        """End all transfers. They start again on another node, or after the restart."""
         self.source.close()
         for task in self._installer_tasks:
             task.cancel()

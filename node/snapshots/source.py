@@ -1,6 +1,6 @@
 """Sends snapshots, from any healthy replica.
 
-If a stream breaks, its copy is kept for a while, so that the stream can be resumed. Each row is verified before it is
+If a stream breaks, its transfer is kept for a while, so that it can be resumed. Each row is verified before it is
 sent, so that damage is detected here and does not spread. See docs/internals/consensus.md.
 """
 
@@ -31,10 +31,10 @@ STREAMS_MAX = 4
 """Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
 
 COPY_KEEP_S = 300.0
-"""How long a live copy waits for its stream to be resumed, if its changed keys fit into their memory."""
+"""How long a live transfer waits for its stream to be resumed, if its changed keys fit into their memory."""
 
 VIEW_KEEP_S = 10.0
-"""The same for the copy of a view, which keeps all data that was deleted or replaced since."""
+"""How long the transfer of a view waits. The view keeps all data that was deleted or replaced since."""
 
 CHECK_INTERVAL_S = 1.0
 
@@ -63,10 +63,10 @@ class ViewCopy:
         self._walk = SnapshotRows(group=group, reader=view)
         self._checksum = 0
         self.applied_index = -1
-        """Of the view; known from the first chunk on."""
+        """The applied index of the view; known from the first chunk on."""
 
     def next_chunk(self) -> SnapshotChunk:
-        """Raises Damaged and ViewClosed."""
+        """The next chunk, with its checksum. Raises Damaged and ViewClosed."""
         state = b""
         if self.applied_index < 0:
             self.applied_index = load_state(self._view, self._group).applied_index
@@ -88,20 +88,20 @@ class ViewCopy:
 
 @dataclass(eq=False)
 class ServedCopy:
-    """A copy that is being sent, or that waits for its stream to be resumed."""
+    """A transfer that is being sent, or that waits for its stream to be resumed."""
 
     id: int
     peer_id: str
     group: int
     copy: LiveCopy | ViewCopy
     state_machine: StateMachine
-    """Only write cycles change the rows, as long as the replica has this one."""
+    """The replica's state machine at the start. While the replica keeps it, only group commits change the rows."""
     brake: Brake
     race: Race
     stream: object = field(default_factory=object)
-    """Identifies the stream that reads the copy. An earlier stream is refused."""
+    """Identifies the stream that reads the transfer. An earlier stream is refused."""
     is_repair: bool = False
-    """As of the last chunk."""
+    """Whether the transfer replaces a lost voter, as of the last chunk."""
     bytes_sent: int = 0
     kept_until: float | None = None
     """None while a stream is reading."""
@@ -121,7 +121,7 @@ class SnapshotSource:
         changed_bytes_max: int,
         warn: EventLog,
     ) -> None:
-        """`changed_bytes_max` is the memory for the changed keys of all copies."""
+        """`changed_bytes_max` is the memory for the changed keys of all transfers."""
         self._replication = replication
         self._replica_set = replication.replica_set
         self._write_loop = replication.write_loop
@@ -146,7 +146,7 @@ class SnapshotSource:
         return sum(served.brake.has_priority or served.race.is_outrun for served in self._copies.values())
 
     async def run(self) -> None:
-        """Close copies that were not resumed in time, and checkpoints that waste disk space, until cancelled."""
+        """Close transfers that were not resumed in time, and checkpoints that waste disk space, until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             for served in list(self._copies.values()):
@@ -156,13 +156,13 @@ class SnapshotSource:
                     served.copy.check_export(has_room=has_room_for_checkpoints(self._replication))
 
     def close(self) -> None:
-        """Close all copies and refuse further requests."""
+        """Close all transfers and refuse further requests."""
         self._is_closed = True
         for served in list(self._copies.values()):
             self._close(served, "the source is stopping")
 
     async def serve_snapshot(self, peer_id: str, request: SnapshotRequest) -> Chunks:
-        """See `SnapshotServer`."""
+        """Yield the chunks of a new or resumed transfer, or release one. `SnapshotServer` has the contract."""
         if request.is_release:
             self._close(self._find(peer_id, request), "the target has released it")
             return
@@ -207,7 +207,7 @@ class SnapshotSource:
             await self._clock.sleep(pause_s)
 
     def _next_chunk(self, served: ServedCopy) -> SnapshotChunk:
-        """Raises SnapshotRefused, which ends the stream with a reason."""
+        """The next chunk, with the sizes and flags for the target. Raises SnapshotRefused, which ends the stream."""
         copy, group = served.copy, served.group
         if self._replica_set.state_machines.get(group) is not served.state_machine:
             self._close(served, "the source has lost its replica")
@@ -252,7 +252,7 @@ class SnapshotSource:
             self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
 
     def _open(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
-        """A new copy for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
+        """A new transfer for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
         group, engine = request.group, self._replica_set.engine
         for earlier in list(self._copies.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
@@ -279,7 +279,7 @@ class SnapshotSource:
         return served
 
     def _table_walk(self, request: SnapshotRequest) -> TableWalk | None:
-        """None if the whole snapshot is sent as rows."""
+        """The exporter of table files for a request; None if the whole snapshot is sent as rows."""
         group, engine = request.group, self._replica_set.engine
         if engine.tables is None or request.table_engine != engine.name:
             return None
@@ -293,7 +293,7 @@ class SnapshotSource:
         return TableWalk(tables=engine.tables, may_begin=may_begin, now=self._clock.now, report_failure=report_failure)
 
     def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
-        """Raises SnapshotRefused if a new copy must wait. A repair never waits for outrun moves, which may not end."""
+        """Free a slot for a new transfer, or raise SnapshotRefused. A repair never waits for outrun moves."""
         may_pass = self._precedence.may_pass_moves(request.group, peer_id, self._clock.now())
         if request.is_repair_only and not may_pass:
             raise SnapshotRefused(SnapshotRefusal.BUSY, "the target has room only for a repair")
@@ -308,7 +308,7 @@ class SnapshotSource:
             self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted or outrun transfers")
 
     def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
-        """Raises SnapshotRefused."""
+        """Rewind a transfer to the last chunk that the peer has. Raises SnapshotRefused."""
         served = self._find(peer_id, request)
         if not served.copy.rewind(request):
             self._close(served, "the source no longer has the chunks that were lost")
@@ -316,7 +316,7 @@ class SnapshotSource:
         return served
 
     def _find(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
-        """The copy that a peer has read a part of. Raises SnapshotRefused if it was closed."""
+        """The transfer that a peer has read a part of. Raises SnapshotRefused if it was closed."""
         served = self._copies.get(request.view)
         if served is None or (served.peer_id, served.group) != (peer_id, request.group):
             raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted or abandoned the transfer")

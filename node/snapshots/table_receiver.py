@@ -10,7 +10,7 @@ SYNC_S_MAX = 0.02
 
 
 class TableReceiver:
-    """`check` raises if the snapshot may no longer write. The parts must have been validated."""
+    """Imports one table file after the other from validated parts. `check` raises if the snapshot must stop."""
 
     def __init__(self, tables: Tables, check: Callable[[], None]) -> None:
         self._tables = tables
@@ -18,7 +18,7 @@ class TableReceiver:
         self._table: TableImport | None = None
 
     async def store(self, part: TablePart) -> None:
-        """Raises TableFailed, EngineFailed, and what `check` raises."""
+        """Append a part, and ingest the file after its last one. Raises TableFailed, EngineFailed, and as `check`."""
         if part.offset == 0:
             self.close()  # the source may have abandoned a table
             if not part.content:

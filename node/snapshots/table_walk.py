@@ -1,7 +1,7 @@
-"""Advances the walk of a live copy by whole table files, where a range is long enough to be worth a child process.
+"""Sends long key ranges of a snapshot as whole table files, which a child process *exports* from a checkpoint.
 
-The walk stands still until the last part of a table is cut. So a table can be abandoned at any time, and rows continue
-from the same key. See docs/internals/consensus.md.
+The *walk*, the scan of the group's rows, stands still until the last part of a table is sent. So a table can be
+abandoned at any time, and rows continue from the same key. See docs/internals/consensus.md.
 """
 
 from collections.abc import Callable
@@ -34,7 +34,7 @@ little, and so that the rows soon reach any damage that has stopped the table.""
 
 
 class TableWalk:
-    """`may_begin` is asked before each export. `report_failure` gets the reason why one has failed."""
+    """The table exports of one transfer. `may_begin` is asked before each; `report_failure` learns why one failed."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class TableWalk:
             self.held.add(key, chunks)
 
     def note_deleted_range(self, start: bytes, end: bytes, changed: ChangedKeys) -> None:
-        """The table might bring the deleted rows back."""
+        """Abandon the export if it overlaps a deleted range, because a table might bring the deleted rows back."""
         if max(start, self._range[0]) < min(end, self._range[1]):
             self._abandon(changed)
 

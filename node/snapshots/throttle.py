@@ -26,7 +26,7 @@ class SnapshotThrottle:
     def __init__(
         self, *, clock: Clock, bytes_per_s_max: int, pace: Callable[[float], float], loop_share: float = LOOP_SHARE_MAX
     ) -> None:
-        """`bytes_per_s_max` 0 means unlimited. `pace` gets each chunk's time, and returns a factor for both limits."""
+        """`bytes_per_s_max` 0 means unlimited. `pace` is called for each chunk, and returns a factor for the limits."""
         self._clock = clock
         self._bytes_per_s_max = bytes_per_s_max
         self._pace = pace

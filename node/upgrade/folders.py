@@ -1,12 +1,12 @@
-"""The data folders of an upgrade, and the steps that exchange their files. A crash at any point can be continued.
+"""The data directories of an upgrade, and the steps that exchange their files. They can resume after any crash.
 
-While files are exchanged, `identity.json` contains a `Journal`, and no release starts on the folder. All folders
-reach a step before any of them takes the next one:
+While files are exchanged, `identity.json` contains a `Journal`, and no release starts on the directory. All
+directories reach a step before any of them takes the next one:
 
     upgrade   the new files are complete in `upgrade.new/` -> LOCKED -> KEEPING -> INSTALLING -> the new identity
     revert    DISCARDING -> RESTORING -> the old identity
 
-So a folder beyond LOCKED proves that no other folder has been used since its new files were written.
+So a directory beyond LOCKED proves that no other one has been used since its new files were written.
 """
 
 import json
@@ -40,15 +40,15 @@ NEW_FOLDER = "upgrade.new"
 """Has the new files until they are installed, and files that are being deleted."""
 
 NODE_FILES = ("engine", "engine.*", "mark", "synced-position", "cluster-secret", "ballast", "recovery-plan.json")
-"""What nodes of any format create in their folder, except for the identity and the lock. Other files stay."""
+"""What nodes of any format create in their directory, except for the identity and the lock. Other files stay."""
 
 
 class UpgradeRefused(Exception):
-    """The folders can't be changed as they are. The message says why, and what to do."""
+    """The directories can't be changed as they are. The message says why, and what to do."""
 
 
 class UpgradeStep(StrEnum):
-    """What is being done in a folder. LOCKED: nothing; it waits until all folders have their journal."""
+    """What is being done in a directory. LOCKED: nothing; it waits until all directories have their journal."""
 
     LOCKED = "locked"
     KEEPING = "keeping"
@@ -59,7 +59,7 @@ class UpgradeStep(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Journal:
-    """`identity` is the node's after the upgrade. `nodes` has the names by id of all that are upgraded together."""
+    """The progress of an upgrade: the node's new `identity`, and the names by id of all `nodes` upgraded with it."""
 
     step: UpgradeStep
     identity: Identity
@@ -87,7 +87,7 @@ def _checksum(content: object) -> str:
 
 
 class UpgradeFolder:
-    """The data folder of a stopped node. Raises UpgradeRefused. Methods that change files raise OSError.
+    """The data directory of a stopped node. Raises UpgradeRefused. Methods that change files raise OSError.
 
     `identity` is the old one until files are exchanged. `journal` is None unless they are being exchanged.
     """
@@ -134,7 +134,7 @@ class UpgradeFolder:
         self.write_journal(replace(self.journal, step=step) if self.journal else Journal(step, self.identity))
 
     def reset(self) -> None:
-        """Remove all traces of an upgrade from a folder whose old files are in their places."""
+        """Remove all traces of an upgrade from a directory whose old files are in their places."""
         if self.journal is not None:
             (self.old_files / IDENTITY_FILE).replace(self.path / IDENTITY_FILE)
             sync_folder(self.path)
@@ -147,7 +147,7 @@ class UpgradeFolder:
         _delete(self.new_files)
 
     def delete_old_files(self) -> None:
-        """They are renamed first, so that no revert finds a part of them."""
+        """Delete the files of format 1. They are renamed first, so that no revert finds only a part of them."""
         _delete(self.new_files)
         if self.old_files.exists():
             self.old_files.rename(self.new_files)
@@ -157,7 +157,7 @@ class UpgradeFolder:
 
 @contextmanager
 def locked_folders(paths: Sequence[Path]) -> Iterator[list[UpgradeFolder]]:
-    """The folders, locked during the block. A folder of `ringhold dev` stands for its nodes. Raises UpgradeRefused."""
+    """The directories, locked during the block. One of `ringhold dev` stands for its nodes. Raises UpgradeRefused."""
     expanded = [each for path in paths for each in _node_folders(path)]
     if len({path.resolve() for path in expanded}) < len(expanded):
         raise UpgradeRefused("a data directory is given twice")
@@ -202,7 +202,7 @@ def _read_identity(folder: Path) -> tuple[int, Identity | Journal]:
 def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
     """Whether the new files are complete, and only `exchange_files` is left to do.
 
-    Raises UpgradeRefused if the folders are not at steps of one upgrade, or if one of that upgrade is missing.
+    Raises UpgradeRefused if the directories are not at steps of one upgrade, or if one of that upgrade is missing.
     """
     given = {folder.identity.node_id for folder in folders}
     for folder in folders:
@@ -230,7 +230,7 @@ def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
 
 
 def lock_for_exchange(folders: Sequence[UpgradeFolder], identities: Sequence[Identity], cluster_id: str) -> None:
-    """Give each folder its journal. The new files of all of them must be durable."""
+    """Give each directory its journal. The new files of all of them must be durable."""
     nodes = {identity.node_id: identity.name for identity in identities}
     for folder, identity in zip(folders, identities, strict=True):
         make_folder(folder.old_files)
@@ -275,7 +275,7 @@ def restore_old_files(folders: Sequence[UpgradeFolder]) -> None:
 
 
 def size_on_disk(path: Path) -> int:
-    """The bytes of all files below a folder; 0 if it is missing."""
+    """The bytes of all files below a directory; 0 if it is missing."""
     return sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
 
 

@@ -16,11 +16,11 @@ from ..storage.engine import Row
 from ..storage.opening import EngineUnavailable
 
 OPEN_FILES_MAX = 32
-"""Of each RocksDB. The engines of all nodes are open at the same time."""
+"""The most open files of each RocksDB. The engines of all nodes are open at the same time."""
 
 
 class OldEngine(Protocol):
-    """Both methods raise Damaged if the files can't be read."""
+    """Read access to an engine of format 1. Both methods raise Damaged if the files can't be read."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key`, None if there is none."""
@@ -30,7 +30,7 @@ class OldEngine(Protocol):
 
 
 def open_old_engine(kind: str, path: Path) -> AbstractContextManager[OldEngine]:
-    """The engine in the folder `path`, during a block. Raises Damaged, EngineUnavailable."""
+    """Open the engine in the directory `path` during a block. Raises Damaged, EngineUnavailable."""
     return _open_sqlite(path / "rows.sqlite") if kind == "sqlite" else _open_rocksdb(path / "rows.rocksdb")
 
 
@@ -115,7 +115,7 @@ def _open_rocksdb(files: Path) -> Iterator[OldEngine]:
     options.set_block_based_table_factory(blocks)
     options.set_max_open_files(OPEN_FILES_MAX)
     options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
-    # rocksdict rewrites its own file also in a read-only database, so it gets a folder with links to the others.
+    # rocksdict rewrites its own file also in a read-only database, so it gets a directory with links to the others.
     with tempfile.TemporaryDirectory(prefix="ringhold-upgrade-") as links:
         for file in files.glob("*"):
             if file.name != "rocksdict-config.json":

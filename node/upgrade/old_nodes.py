@@ -29,14 +29,14 @@ class OldNode:
 
 @dataclass(frozen=True, slots=True)
 class OldCluster:
-    """`losses` says by node id why the engine of a given folder is not among `nodes`."""
+    """The nodes with a usable engine. `losses` says by node id why a given directory is not among `nodes`."""
 
     nodes: Sequence[OldNode]
     losses: dict[str, str]
 
 
 def open_old_cluster(folders: Sequence[UpgradeFolder], stack: ExitStack) -> OldCluster:
-    """`stack` closes the engines. Raises UpgradeRefused unless the folders belong to one cluster."""
+    """Open all engines, which `stack` closes. Raises UpgradeRefused unless the directories belong to one cluster."""
     first = next((folder for folder in folders if folder.identity.cluster_id), folders[0])
     cluster, cluster_id = first.identity.cluster, first.identity.cluster_id
     nodes, losses = [], {}
@@ -66,7 +66,7 @@ def open_old_cluster(folders: Sequence[UpgradeFolder], stack: ExitStack) -> OldC
 
 
 def _open_node(folder: UpgradeFolder, stack: ExitStack) -> OldNode:
-    """Raises Damaged if the earlier release would not use the engine either."""
+    """Open and verify a node's engine. Raises Damaged if the earlier release would not use it either."""
     if (folder.path / "engine.damaged").exists():
         raise Damaged("the node has found its engine damaged")
     try:
@@ -87,7 +87,7 @@ def _open_node(folder: UpgradeFolder, stack: ExitStack) -> OldNode:
 
 
 def _outdated_copies(nodes: Sequence[OldNode]) -> dict[str, str]:
-    """The nodes that have reported a later position to another one than their folder has, with that reason."""
+    """The nodes whose directory is older than a position that they have reported to a peer, each with that reason."""
     positions = {node.id.encode(): node.position for node in nodes}
     outdated = {}
     for witness in nodes:

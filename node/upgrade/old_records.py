@@ -1,4 +1,4 @@
-"""The final records of a format 1 partition: its rows, changed by the unapplied entries as that format would."""
+"""Computes the final records of a format 1 partition: its rows, with the unapplied log entries applied to them."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ class OldPartition:
         yield from ((key, record) for key, record in self._changed.items() if record is not None)
 
     def _apply_entries(self, source: RecordSource) -> None:
-        """Skips repeated and expired commands, and those for whose outcome there was no room."""
+        """Apply the entries. Skips repeated and expired commands, and those for whose outcome there was no room."""
         stored = self._engine.rows(*keyspace.kind_range(Kind.DEDUPE, self._group))
         by_minute = Counter(int.from_bytes(key[PREFIX_BYTES : PREFIX_BYTES + 8], "big") for key, _ in stored)
         if by_minute.total() != self._state.dedupe_records:

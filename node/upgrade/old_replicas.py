@@ -36,13 +36,13 @@ class OldReplica:
         return self.first_index + len(self.terms) - 1
 
     def term_at(self, index: int) -> int | None:
-        """None if it is unknown."""
+        """The term of the entry at `index`; None if it is unknown."""
         if self.first_index <= index <= self.last_index:
             return self.terms[index - self.first_index]
         return self.state.applied_term if index == self.state.applied_index else None
 
     def entries(self, first: int, last: int) -> Iterator[LogEntry]:
-        """Raises Damaged."""
+        """The stored log entries from `first` to `last`. Raises Damaged."""
         for _, stored in self.node.engine.rows(*keyspace.log_range(self.group, first, last)):
             yield decode_message(LogEntry, stored)
 
@@ -56,13 +56,13 @@ class RecordSource:
     shared_index: int
 
     def unapplied_entries(self) -> Iterator[LogEntry]:
-        """Raises Damaged."""
+        """The entries that the rows of `base` lack, in order. Raises Damaged."""
         yield from self.base.entries(self.base.state.applied_index + 1, self.shared_index)
         yield from self.newest.entries(self.shared_index + 1, self.newest.last_index)
 
 
 def read_replica(node: OldNode, group: int) -> OldReplica | None:
-    """None if the node has no replica of the group. Raises Damaged if it has lost its log."""
+    """Read a node's replica of a group; None if it has none. Raises Damaged if the replica has lost its log."""
     stored = node.engine.get(keyspace.replica_key(group))
     record = None if stored is None else decode_message(ReplicaRecord, stored)
     if record is None or record.status == GONE:

@@ -1,7 +1,7 @@
-"""Reads all data of a format 1 cluster, and decides what each folder will contain. Changes nothing.
+"""Reads all data of a format 1 cluster, and decides what each data directory will contain. Changes nothing.
 
 The upgraded cluster is a new one with the same nodes: it has another id, starts at epoch 1, and all replicas of a group
-are equal and have no log. Folders of different upgrades therefore never work together.
+are equal and have no log. Directories of different upgrades therefore never work together.
 """
 
 from collections import Counter
@@ -83,7 +83,7 @@ class PartitionTotals:
 
 @dataclass(slots=True)
 class UpgradePlan:
-    """`topology` is that of the upgraded cluster. `sources` are by old group, `totals` by new group.
+    """What an upgrade writes. `topology` is the new one. `sources` are by old group, `totals` by new group.
 
     `revision` is the highest of all partitions. Each continues from it, because a key may come from any other partition
     and may have been deleted there. `largest` has the highest size or count that occurs, by the name of its limit.
@@ -111,7 +111,7 @@ class UpgradePlan:
         )
 
     def identity_of(self, old: Identity) -> Identity:
-        """The identity of a node after the upgrade. If it was removed, its folder gets a new node at the next start."""
+        """The identity of a node after the upgrade. If it was removed, its directory starts as a new node."""
         old = replace(old, format=FORMAT)
         if self.topology.node(old.node_id) is not None:
             return replace(old, cluster_id=self.topology.cluster_id, formed=True)
@@ -132,7 +132,7 @@ def new_rows(key: bytes, record: StoredRecord, partitions: int) -> tuple[int, in
 def plan_upgrade(
     folders: Sequence[UpgradeFolder], cluster: OldCluster, cluster_id: str, progress: Callable[[float], None]
 ) -> UpgradePlan:
-    """`cluster_id` is the new one. `progress` gets the fraction that is read. Raises UpgradeRefused."""
+    """Read all data and plan the new cluster `cluster_id`. `progress` gets the fraction read. Raises UpgradeRefused."""
     names = {folder.identity.node_id: folder.identity.name for folder in folders}
     warnings = [f"the data of {names[node_id]} is not used: {loss}" for node_id, loss in cluster.losses.items()]
     known = [node.topology for node in cluster.nodes if node.topology is not None]
@@ -175,7 +175,7 @@ def _group_name(group: int) -> str:
 def _check_majorities(
     replicas: dict[int, list[OldReplica]], topology: Topology, given: dict[str, str], losses: dict[str, str]
 ) -> None:
-    """Raises UpgradeRefused if an acknowledged write may be only in replicas that are not there."""
+    """Check that no acknowledged write can be only in replicas that are not there. Raises UpgradeRefused."""
     lacking = {}
     for group, found in replicas.items():
         absent = absent_majority(newest_replica(found), found) if found else list(topology.targets_of(group))
@@ -276,7 +276,7 @@ def _needed_settings(plan: UpgradePlan) -> Iterator[str]:
 
 
 def check_free_space(plan: UpgradePlan, folders: Sequence[UpgradeFolder]) -> None:
-    """Raises UpgradeRefused unless each device has room for the new files of its folders, and the default reserve."""
+    """Check that each device has room for its new files and the default reserve. Raises UpgradeRefused."""
     by_device: dict[int, list[UpgradeFolder]] = {}
     for folder in folders:
         by_device.setdefault(folder.path.stat().st_dev, []).append(folder)

@@ -36,7 +36,7 @@ from .planning import ROW_OVERHEAD_BYTES, RowTotals, UpgradePlan, new_rows
 
 BATCH_BYTES_MAX = MIB // 2
 BATCHES_PER_SYNC = 16
-"""Engines checkpoint and flush when they are synced."""
+"""The batches between two syncs, at which engines checkpoint and flush."""
 
 SCAN_BYTES_MAX = 8 * MIB
 SCAN_ROWS_MAX = 256
@@ -52,7 +52,7 @@ class EngineWriter:
         self.batch = WriteBatch()
 
     async def add(self, rows: Sequence[Row], size: int) -> None:
-        """`size` is about that of the rows."""
+        """Add rows of about `size` bytes, and write the batch when it is full."""
         self.batch.changes.update(rows)
         self._batch_bytes += size
         if self._batch_bytes >= BATCH_BYTES_MAX:
@@ -69,9 +69,9 @@ class EngineWriter:
 async def write_new_files(
     plan: UpgradePlan, folders: Sequence[UpgradeFolder], progress: Callable[[float], None]
 ) -> None:
-    """Durable on return. `progress` gets the fraction that is written. Raises Damaged, EngineFailed, OSError.
+    """Write the new files durably. `progress` gets the fraction written. Raises Damaged, EngineFailed, OSError.
 
-    Format 1 has no cluster secret. Each folder gets the same new one, where a node without the setting looks for it.
+    Format 1 has no cluster secret. Each directory gets the same new one, where a node looks for it by default.
     """
     secret = secrets.token_hex(32).encode() + b"\n"
     for folder in folders:
@@ -115,7 +115,7 @@ def _stage_groups(plan: UpgradePlan, node_id: str, batch: WriteBatch) -> None:
 
 
 def _state(plan: UpgradePlan, group: int) -> GroupState:
-    """The rows count as a compacted first entry, so that a replica that is added later gets them as a snapshot."""
+    """A group's new state. Its rows count as a compacted first entry, so a later replica gets them as a snapshot."""
     state = initial_state(plan.topology.targets_of(group))
     state.applied_index = state.applied_term = 1
     state.revision, state.log_time_ms = plan.revision, plan.log_time_ms
@@ -124,7 +124,7 @@ def _state(plan: UpgradePlan, group: int) -> GroupState:
 
 
 def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeFolder], batch: WriteBatch) -> None:
-    """A node remembers the others, so that it finds them although its seeds are gone."""
+    """Store the other nodes as gossip members, so that a node finds them although its seeds are gone."""
     for node in plan.topology.nodes:
         if node.id != node_id:
             described = NodeDescriptor(**{name: getattr(node, name) for name in NodeDescriptor.__slots__})
