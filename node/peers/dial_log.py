@@ -14,8 +14,8 @@ WARN_AFTER_S = 3.0
 ERROR_LENGTH_MAX = 300
 """Characters of an error that are kept. The peer may have determined its text."""
 
-PAUSE_S_MIN = 0.5
-PAUSE_S_MAX = 30.0
+REFUSAL_S_MIN = 0.5
+REFUSAL_S_MAX = 30.0
 FORGET_S = 600.0
 """After this time without an invalid message the next pause is short again."""
 
@@ -48,7 +48,7 @@ class FaultyPeers:
         error = error[:ERROR_LENGTH_MAX]
         last = self._refusals.get(peer_id)
         is_repeated = last is not None and now - last.began_at < FORGET_S
-        pause_s = min(PAUSE_S_MAX, 2 * last.pause_s) if last is not None and is_repeated else PAUSE_S_MIN
+        pause_s = min(REFUSAL_S_MAX, 2 * last.pause_s) if last is not None and is_repeated else REFUSAL_S_MIN
         self._refusals[peer_id] = Refusal(error, pause_s, now, 1 if last is None else last.count + 1)
         name = self._name_of(peer_id)
         self._limit.log(self._warn, "peer_sent_invalid_message", peer_id, now, peer=name, kind=kind, error=error)

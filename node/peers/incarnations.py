@@ -157,9 +157,9 @@ def nonce_with_checksum(node_id: str, generation: int, nonce: int) -> int:
 
     The result is `nonce` if that is from this node and generation.
     """
-    chance = nonce >> NONCE_CHECKSUM_BITS
-    checksum = xxh3_64_intdigest(f"{node_id} {generation} {chance}".encode()) >> 64 - NONCE_CHECKSUM_BITS
-    return chance << NONCE_CHECKSUM_BITS | checksum
+    random_part = nonce >> NONCE_CHECKSUM_BITS
+    checksum = xxh3_64_intdigest(f"{node_id} {generation} {random_part}".encode()) >> 64 - NONCE_CHECKSUM_BITS
+    return random_part << NONCE_CHECKSUM_BITS | checksum
 
 
 def reason_why_impossible(hello: Hello) -> str:

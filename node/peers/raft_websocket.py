@@ -161,7 +161,7 @@ class RaftWebSocket:
         except StopIteration:
             return
         self._write_has_finished.clear()
-        self._unfinished_write = asyncio.create_task(self._finish_write(continued(sending, awaited)))
+        self._unfinished_write = asyncio.create_task(self._finish_write(resume_coroutine(sending, awaited)))
         self._unfinished_write.add_done_callback(self._forget_write)
 
     async def _finish_write(self, rest: Awaitable[None]) -> None:
@@ -216,7 +216,7 @@ class RaftWebSocket:
 
 
 @types.coroutine
-def continued(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, None, None]:
+def resume_coroutine(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, None, None]:
     """Goes on with a coroutine whose first step has yielded `awaited`."""
     with closing(coroutine), suppress(StopIteration):
         while True:

@@ -52,14 +52,14 @@ def _logged_modes(engine: Engine, group: int, first: int) -> Iterator[GroupMode]
 def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None:
     """The mode for all groups; None if it never changed. Any replica can tell, as it logs only committed modes."""
 
-    def age(mode: ModeReport) -> tuple[bool, int]:
+    def recency(mode: ModeReport) -> tuple[bool, int]:
         return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step
 
     def newest_in(some: Sequence[GroupPlan]) -> ModeReport:
-        return max((each.mode for group in some for each in group.replicas.values()), key=age, default=ModeReport())
+        return max((each.mode for group in some for each in group.replicas.values()), key=recency, default=ModeReport())
 
     of_system, of_partitions = newest_in(groups[:1]), newest_in(groups[1:])
-    newest = max(of_system, of_partitions, key=age)
+    newest = max(of_system, of_partitions, key=recency)
     if not newest.step:
         return None
     return replace(

@@ -55,7 +55,7 @@ class CatchUpWindow:
 
     def __init__(self) -> None:
         self._sent: list[SentMessage] = []
-        self._line: dict[int, float] = {}
+        self._waiting: dict[int, float] = {}
         """The groups that wait, in their order, and when each has last asked."""
         self._extra_at = -inf
 
@@ -73,7 +73,7 @@ class CatchUpWindow:
 
     def take_turn(self, group: int, now: float) -> bool:
         """Whether the group may send a message, which leaves room for all ahead of it. If not, it is in the line."""
-        line = self._line
+        line = self._waiting
         line[group] = now
         while now - line[first := next(iter(line))] >= PLACE_KEPT_S:
             del line[first]
@@ -94,5 +94,5 @@ class CatchUpWindow:
 
     def forget(self, group: int) -> None:
         """Drops the messages of a group that this node no longer leads, whose acknowledgements will not be noted."""
-        self._line.pop(group, None)
+        self._waiting.pop(group, None)
         self._sent = [each for each in self._sent if each.group != group]

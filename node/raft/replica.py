@@ -98,7 +98,7 @@ SNAPSHOT_TIMEOUT_S = 30.0
 QUIET_S_MIN = HEARTBEAT_INTERVAL_S
 """A replica skips a tick only if it can also wait this long for the next one."""
 
-ALL = 1 << 62
+NO_BYTE_LIMIT = 1 << 62
 
 Pending = TypeVar("Pending")
 """What the caller needs to complete a command or a read, such as a future. The core only hands it back."""
@@ -404,7 +404,7 @@ class Replica(Generic[Pending]):
         last = min(self.commit_index, self.log.written_index)
         if last <= self._taken_index or not self.is_healthy:
             return []
-        entries = self.log.entries(self._taken_index + 1, last, ALL)
+        entries = self.log.entries(self._taken_index + 1, last, NO_BYTE_LIMIT)
         assert len(entries) == last - self._taken_index, "a committed entry that is not applied is not in memory"
         self._taken_index = last
         return [CommittedEntry(entry, self._appended.pop(entry.index, ())) for entry in entries]

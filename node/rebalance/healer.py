@@ -65,12 +65,12 @@ class Healer:
         while True:
             await self._clock.sleep(aligned_pause_s(self._clock.now(), LOOK_INTERVAL_S))
             topology = self._topology_changes.topology
-            if topology is not None and self._topology_changes.is_leader and self._has_case(topology):
+            if topology is not None and self._topology_changes.is_leader and self._has_reason_to_ask(topology):
                 await self._run_round(topology)
             else:
                 self._waits = ()
 
-    def _has_case(self, topology: Topology) -> bool:
+    def _has_reason_to_ask(self, topology: Topology) -> bool:
         """Whether what this node has seen by itself is a reason to ask the others."""
         own = self._witness.testify()
         for node in topology.nodes:

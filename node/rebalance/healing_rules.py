@@ -121,7 +121,7 @@ class Evidence:
         return [node for node in self.topology.nodes if node.state not in (NodeState.REMOVED, NodeState.VACATED)]
 
     @cached_property
-    def unanswering(self) -> set[str]:
+    def without_answer(self) -> set[str]:
         """The ids of the nodes that did not answer, perhaps only this once."""
         return {node.id for node in self.topology.nodes if node.id not in self.witnesses}
 
@@ -129,7 +129,7 @@ class Evidence:
     def silent(self) -> list[NodeRecord]:
         """The present nodes that did not answer, and that another one misses."""
         missed = {node_id for witness in self.witnesses.values() for node_id in witness.silent_ms}
-        return [node for node in self.present if node.id in missed and node.id in self.unanswering]
+        return [node for node in self.present if node.id in missed and node.id in self.without_answer]
 
     @property
     def has_majority(self) -> bool:
@@ -167,10 +167,10 @@ def are_returned_needed(evidence: Evidence, about_dead: Decision) -> bool:
     topology = evidence.topology
     stranded = count_stranded(about_dead)
     vacated = {node.id for node in topology.nodes if node.state is NodeState.VACATED}
-    back = sorted(vacated.difference(evidence.unanswering, topology.healing.maintenance))
+    back = sorted(vacated.difference(evidence.without_answer, topology.healing.maintenance))
     if not stranded or not back:
         return False
-    placements = replace(evidence.placements, topology=reinstate(topology, back, evidence.unanswering))
+    placements = replace(evidence.placements, topology=reinstate(topology, back, evidence.without_answer))
     return count_stranded(decide_about_dead(Evidence(placements, evidence.witnesses))) < stranded
 
 
@@ -208,7 +208,7 @@ def decide_about_dead(evidence: Evidence) -> Decision:
         else:
             assert isinstance(outcome, Topology)
             chosen = Decision(outcome, vacated=together)
-    return replace(chosen, waits=merged(waits))
+    return replace(chosen, waits=merge_by_obstacle(waits))
 
 
 def excused(topology: Topology, dead: Sequence[NodeRecord]) -> tuple[list[Wait], list[NodeRecord]]:
@@ -233,7 +233,7 @@ def after_others(nodes: Sequence[NodeRecord]) -> Obstacle:
     return Obstacle(WaitReason.OTHER_HOST_FIRST, f"the replicas of {names(nodes)} are rebuilt first")
 
 
-def merged(waits: Iterable[Wait]) -> list[Wait]:
+def merge_by_obstacle(waits: Iterable[Wait]) -> list[Wait]:
     """One wait for all hosts that have the same obstacle. It is due as soon as one of them is."""
     by_obstacle: dict[Obstacle, Wait] = {}
     for wait in waits:  # the host that has been silent longest comes first
@@ -271,7 +271,7 @@ def being_vacated(evidence: Evidence) -> list[NodeRecord]:
     holders = {
         node_id
         for group, voters in voters_of_moving_groups(evidence.placements).items()
-        if evidence.unanswering.isdisjoint(topology.targets_of(group)) and group not in blocked
+        if evidence.without_answer.isdisjoint(topology.targets_of(group)) and group not in blocked
         for node_id in voters
     }
     return [node for node in topology.nodes if node.state is NodeState.VACATED and node.id in holders]
@@ -283,7 +283,7 @@ def vacated_with_room(evidence: Evidence, dead: Sequence[NodeRecord]) -> Topolog
     full: list[NodeRecord] = []
     for _ in range(PLACEMENTS_MAX):
         try:
-            after = vacate(before, [node.id for node in dead], evidence.unanswering.union(node.id for node in full))
+            after = vacate(before, [node.id for node in dead], evidence.without_answer.union(node.id for node in full))
             obstacle = spread_obstacle(before, after)
         except TopologyChangeRefused:
             obstacle = Obstacle(WaitReason.TOO_FEW_NODES, "no other node can take them")
@@ -350,12 +350,12 @@ def decide_about_returned(evidence: Evidence, *, are_needed: bool) -> Decision:
         remembered = [node for node in answering if node.id in times and node.state is not NodeState.VACATED]
         steady = {node.id for node in remembered if evidence.alive_s(node) >= FORGET_S}
         return Decision(forget_vacating(topology, steady), waits)
-    after = reinstate(topology, [node.id for node in due], evidence.unanswering)
+    after = reinstate(topology, [node.id for node in due], evidence.without_answer)
     overfilled = {node.id for node in overfilled_nodes(evidence, after)}
     if full := [node for node in due if node.id in overfilled]:
         waits.append(Wait(full, no_room(full)))
         due = [node for node in due if node.id not in overfilled]
-        after = reinstate(topology, [node.id for node in due], evidence.unanswering) if due else topology
+        after = reinstate(topology, [node.id for node in due], evidence.without_answer) if due else topology
     return Decision(after, waits, reinstated=due)
 
 

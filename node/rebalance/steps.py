@@ -155,7 +155,9 @@ def next_step(
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
         able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]
-        neighbours = {node: _beside(node, [*placement.voters, *placement.waiting_learners], host_of) for node in able}
+        neighbours = {
+            node: _count_neighbours(node, [*placement.voters, *placement.waiting_learners], host_of) for node in able
+        }
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
         node = next((node for node in best if copies.has_room(placement.leader, node)), None)
         return (
@@ -175,11 +177,11 @@ def _first_removal(
 
     Zones count likewise. Among equals the leader is removed last, because it must transfer its leadership before.
     """
-    crowding = {node: _beside(node, placement.voters, host_of) for node in extra_voters}
+    crowding = {node: _count_neighbours(node, placement.voters, host_of) for node in extra_voters}
 
     def rank(node: str) -> tuple[int, ...]:
         on_host, _ = crowding[node]
-        coming_to_host, coming_to_zone = _beside(node, missing, host_of)
+        coming_to_host, coming_to_zone = _count_neighbours(node, missing, host_of)
         return -on_host, is_alive(node), -coming_to_host, -coming_to_zone, node == placement.leader
 
     # While the other hosts lag, only their voters are removable. That would leave the majority on the crowded host.
@@ -188,7 +190,7 @@ def _first_removal(
     return _removal(placement, min(removable, key=rank)) if removable else None
 
 
-def _beside(node: str, others: Iterable[str], host_of: Callable[[str], Host]) -> tuple[int, int]:
+def _count_neighbours(node: str, others: Iterable[str], host_of: Callable[[str], Host]) -> tuple[int, int]:
     """How many of the others are on the node's host, and how many in its zone."""
     own, hosts = host_of(node), [*map(host_of, others)]
     return hosts.count(own), sum(each.zone == own.zone for each in hosts)

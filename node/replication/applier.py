@@ -124,7 +124,7 @@ class Applier:
         """The groups that have had postponed rows since the last moment at which no group had any."""
         self.backlog: dict[int, list[EntryToApply]] = {}
         """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
-        self._late: set[int] = set()
+        self._late_groups: set[int] = set()
         """The groups that have a backlog because a slice ran out of time before it reached them."""
 
     def take_slices(self, replicas: Iterable[Replica[PendingCommand]]) -> list[list[EntryToApply]]:
@@ -138,9 +138,9 @@ class Applier:
                 except UnknownCommand:
                     keys = []  # `apply` meets it again
                 taken.append(EntryToApply(replica.group, state_machine, committed, keys))
-        return self._cut(taken)
+        return self._cut_into_slices(taken)
 
-    def _cut(self, entries: Iterable[EntryToApply]) -> list[list[EntryToApply]]:
+    def _cut_into_slices(self, entries: Iterable[EntryToApply]) -> list[list[EntryToApply]]:
         slices: list[list[EntryToApply]] = [[]]
         reads = size = 0
         for each in entries:
@@ -156,12 +156,12 @@ class Applier:
         """Take the backlog whose turn it is, cut into slices. What `apply` leaves is the new backlog."""
         group = self._next_in_turn()
         is_current = self.backlog[group][0].state_machine is self.state_machines.get(group)
-        if group in self._late and is_current and not self._have_postponed:
-            return self._cut(self._take_late())
-        self._late.discard(group)
+        if group in self._late_groups and is_current and not self._have_postponed:
+            return self._cut_into_slices(self._take_late())
+        self._late_groups.discard(group)
         entries = self.backlog.pop(group)
         by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
-        return [slice_ for _, some in by_machine for slice_ in self._cut(some)]
+        return [slice_ for _, some in by_machine for slice_ in self._cut_into_slices(some)]
 
     def _take_late(self) -> list[EntryToApply]:
         """Take the backlog of the late groups, which share one turn because nothing suggests heavy entries.
@@ -173,8 +173,8 @@ class Applier:
         for group, entries in list(self.backlog.items()):
             if size >= self.config.bytes_max:  # nothing is stored during a turn
                 break
-            if group in self._late and entries[0].state_machine is self.state_machines.get(group):
-                self._late.remove(group)
+            if group in self._late_groups and entries[0].state_machine is self.state_machines.get(group):
+                self._late_groups.remove(group)
                 taken += self.backlog.pop(group)
                 size += sum(len(each.committed.entry.encoded) for each in entries)
         return taken
@@ -222,7 +222,7 @@ class Applier:
                 continue
             is_late = applied and self._slice.spend(0)
             if is_late and group not in backlog and group != applied[-1].group:
-                self._late.add(group)
+                self._late_groups.add(group)
             if is_late or group in backlog or staged.bytes_read + staged.cost.work >= work_max:
                 self._put_back(each)
                 continue

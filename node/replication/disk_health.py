@@ -68,10 +68,10 @@ class DiskHealth:
         """The same syncs, without the time that a late event loop may have added."""
         self._late_s = self._waited_s = 0.0
         """The longest delay of a tick during the running sync, and how long this process has seen that sync run."""
-        self._observed_at = self._sampled_at = self._judged_at = self._copied_at = self._recovered_at = -inf
+        self._observed_at = self._sampled_at = self._judged_at = self._needed_snapshot_at = self._recovered_at = -inf
         self._is_slow = False
-        self._doubted_since = inf
-        self._doubting_samples = 0
+        self._contradicted_since = inf
+        self._contradicting_samples = 0
         """Since when the syncs contradict `_is_slow`, and how many there have been."""
         self._recovery_s = RECOVERY_S_MIN
 
@@ -109,7 +109,7 @@ class DiskHealth:
             self._syncs_s.append(max(ended_s, SYNC_S_MIN))
             self._proven_s.append(ended_s - LATE_FACTOR * self._late_s)
             self._sampled_at = now
-            self._doubting_samples += 1
+            self._contradicting_samples += 1
         if not running_s:
             self._late_s = 0.0
         elif ended_s is not None:
@@ -136,25 +136,25 @@ class DiskHealth:
 
     def _judge_speed(self, now: float) -> None:
         if any(replica.needs_snapshot for replica in self._replicas()):
-            self._copied_at = now
+            self._needed_snapshot_at = now
         if self._is_slow:
-            is_doubted = not self._is_far_slower(2 * self.usual_sync_s, now)
+            is_contradicted = not self._is_far_slower(2 * self.usual_sync_s, now)
             needed_s = self._recovery_s
         else:
-            is_excused = now - self._copied_at < AFTER_COPY_S
-            is_doubted = not is_excused and self._is_far_slower(median_low(self._proven_s or (0.0,)), now)
+            is_excused = now - self._needed_snapshot_at < AFTER_COPY_S
+            is_contradicted = not is_excused and self._is_far_slower(median_low(self._proven_s or (0.0,)), now)
             needed_s = SLOW_FOR_S
-        if not is_doubted:
-            self._doubted_since = inf
-        elif self._doubted_since == inf:
-            self._doubted_since, self._doubting_samples = now, 0
+        if not is_contradicted:
+            self._contradicted_since = inf
+        elif self._contradicted_since == inf:
+            self._contradicted_since, self._contradicting_samples = now, 0
         # Time alone proves nothing: with few writes, the figures of the peers may be older than this node's.
-        elif now - self._doubted_since >= needed_s and self._doubting_samples >= SAMPLES:
+        elif now - self._contradicted_since >= needed_s and self._contradicting_samples >= SAMPLES:
             self._reverse_verdict(now)
 
     def _reverse_verdict(self, now: float) -> None:
         self._is_slow = not self._is_slow
-        self._doubted_since = inf
+        self._contradicted_since = inf
         if not self._is_slow:
             self._recovered_at = now
         elif now - self._recovered_at < FORGET_S:

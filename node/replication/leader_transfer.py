@@ -39,11 +39,11 @@ CONGESTED_S = 1.0
 
 Pending = TypeVar("Pending")
 
-SAMPLES_MAX = 6
+TRAFFIC_SAMPLES_MAX = 6
 """A group's traffic is the peak over this many samples. With fewer, a pause between two batches looks idle."""
 
 
-class Sample(NamedTuple):
+class TrafficSample(NamedTuple):
     """The counters of a replica at one time."""
 
     taken_at: float
@@ -55,12 +55,12 @@ class Traffic:
     """Measures the recent bytes per second of each replica, which its leader's link must carry. Queries don't count."""
 
     def __init__(self) -> None:
-        self._samples: dict[Replica[Any], deque[Sample]] = {}
+        self._samples: dict[Replica[Any], deque[TrafficSample]] = {}
 
     def sample(self, replicas: Iterable[Replica[Any]], read_bytes: Mapping[int, int], now: float) -> None:
-        self._samples = {each: self._samples.get(each) or deque(maxlen=SAMPLES_MAX) for each in replicas}
+        self._samples = {each: self._samples.get(each) or deque(maxlen=TRAFFIC_SAMPLES_MAX) for each in replicas}
         for replica, samples in self._samples.items():
-            samples.append(Sample(now, replica.log.appended_bytes, read_bytes.get(replica.group, 0)))
+            samples.append(TrafficSample(now, replica.log.appended_bytes, read_bytes.get(replica.group, 0)))
 
     def write_rate(self, replica: Replica[Any]) -> float:
         return self._peak(replica, write_weight=1, read_weight=0)

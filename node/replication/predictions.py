@@ -40,7 +40,7 @@ class GroupPrediction:
     `commands` are the followed operations of pending commands, in the order of the log, with the bytes read.
 
     `rows` has each row that they change, with the last command that does. `failed` counts the commands that
-    have failed, and `rows` takes account of `renewed_after` of them. If that is fewer, it must be computed again.
+    have failed, and `rows` takes account of `failures_replayed` of them. If that is fewer, it must be computed again.
     """
 
     commands: dict[CommandId, tuple[Sequence[Operation], int]] = field(default_factory=dict)
@@ -48,7 +48,7 @@ class GroupPrediction:
     bytes_read: int = 0
     rows: dict[bytes, tuple[bytes, CommandId]] = field(default_factory=dict)
     failed: int = 0
-    renewed_after: int = 0
+    failures_replayed: int = 0
 
 
 class Predictions:
@@ -100,7 +100,7 @@ class Predictions:
         Otherwise their retries would build on them, too, and fail forever. `read` is `row` for the group.
         """
         prediction = self._groups.get(group)
-        if prediction is None or prediction.renewed_after == prediction.failed:
+        if prediction is None or prediction.failures_replayed == prediction.failed:
             return
         prediction.rows.clear()
         failed = prediction.failed  # during a pause another command may fail, or the caller may be dropped
@@ -110,7 +110,7 @@ class Predictions:
                 yield from rehearsal.run(operations)
             if command_id in prediction.commands:  # else it has ended during a pause, and nothing would remove its rows
                 prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
-        prediction.renewed_after = failed
+        prediction.failures_replayed = failed
 
     def add(self, command_id: CommandId, operations: Sequence[Operation], rehearsal: Rehearsal) -> None:
         """Count a command that was just proposed, with the rows that it is expected to leave."""

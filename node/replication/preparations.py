@@ -73,8 +73,8 @@ class Preparations:
         self._bytes_max = bytes_max
         self._by_id: dict[CommandId, Preparation] = {}
         self._bytes = 0
-        self._large: Preparation | None = None
-        self._at_once = IterationSlice(now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
+        self._memory_holder: Preparation | None = None
+        self._inline_slice = IterationSlice(now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
         """What `start` may still do in this iteration of the event loop."""
 
     def start(self, preparation: Preparation, *, keeps_order: bool) -> asyncio.Future[Applied]:
@@ -88,10 +88,10 @@ class Preparations:
         if self._by_id and (repeated := self._by_id.get(command_id)) is not None:
             return repeated.new_outcome()
         if not (keeps_order and group in self.by_group):
-            self._at_once.resume()
+            self._inline_slice.resume()
             try:
-                if not self._at_once.is_over:
-                    preparation.needs_memory = self._at_once.advance(steps)
+                if not self._inline_slice.is_over:
+                    preparation.needs_memory = self._inline_slice.advance(steps)
             except StopIteration as proposed:
                 outcome: asyncio.Future[Applied] = proposed.value
                 return outcome
@@ -159,8 +159,8 @@ class Preparations:
                 queue.popleft()
                 del self._by_id[first.command_id]
                 self._bytes -= first.size
-                if self._large is first:
-                    self._large = None
+                if self._memory_holder is first:
+                    self._memory_holder = None
                     first.steps.close()  # the traceback of its error would keep them
         return has_ended
 
@@ -168,5 +168,5 @@ class Preparations:
         """Whether a command may go on: it needs no turn for memory, or has it now."""
         if not preparation.needs_memory:
             return True
-        self._large = self._large or preparation
-        return self._large is preparation
+        self._memory_holder = self._memory_holder or preparation
+        return self._memory_holder is preparation

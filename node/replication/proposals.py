@@ -97,7 +97,7 @@ class Origin(NamedTuple):
     is_foreground: bool = False
 
 
-OF_THE_NODE = Origin()
+NODE_ORIGIN = Origin()
 
 BUILD_ID_PREFIX = b"build/"
 """Starts the request ids under which a build claims unique values."""
@@ -296,7 +296,7 @@ class Proposals:
         except Damaged as error:
             raise self._after_damage(group, error) from error
         if after is not None or is_transaction(command.operations):
-            additions += self._additions_to_whole(command, after)
+            additions += self._command_level_additions(command, after)
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
         outcome = self._propose_logged(group, command, logged, operations, command_id, needed_claims)
         if rehearsal is not None:
@@ -305,7 +305,7 @@ class Proposals:
             self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
-    def _additions_to_whole(self, command: ParsedCommand, after: Command | ParsedCommand | None) -> list[Addition]:
+    def _command_level_additions(self, command: ParsedCommand, after: Command | ParsedCommand | None) -> list[Addition]:
         """The additions that belong to no single operation."""
         additions: list[Addition] = []
         if self.has_precise_conflicts and compares_ranges(command.operations):
@@ -362,7 +362,7 @@ class Proposals:
         anchor_ms: int,
         mutations: int = 1,
         *,
-        origin: Origin = OF_THE_NODE,
+        origin: Origin = NODE_ORIGIN,
         is_urgent: bool = False,
         stored_bytes: int = 0,
     ) -> asyncio.Future[Applied]:

@@ -33,9 +33,9 @@ class Spread:
         self._targets = topology.targets_of(group)
         self._voters = frozenset(voters)
         self._is_able = is_able
-        self._extra = sorted((node for node in voters if node not in self._targets), key=is_able)
+        self._surplus_voters = sorted((node for node in voters if node not in self._targets), key=is_able)
         self._voters_min = min(len(voters), len(self._targets))
-        self._vital = vital_places(topology, voters) | vital_places(topology, self._targets)
+        self._allowed_vital_places = vital_places(topology, voters) | vital_places(topology, self._targets)
 
     def promotion(self, learners: Sequence[str]) -> VoterChange | None:
         """A change that promotes some of these learners. None if they must wait for another one."""
@@ -43,14 +43,16 @@ class Spread:
             if self._may_change_alone(learner):
                 return VoterChange(promoted=(learner,))
         wanted = [node for node in learners if node in self._targets]
-        changes = (self._joint_change(node, [*wanted[at + 1 :], *self._extra]) for at, node in enumerate(wanted))
+        changes = (
+            self._joint_change(node, [*wanted[at + 1 :], *self._surplus_voters]) for at, node in enumerate(wanted)
+        )
         return next(filter(None, changes), None)
 
     def removal(self, member: str) -> VoterChange | None:
         """A change that removes this member. None if the group needs a new voter first."""
         if member not in self._voters or self._may_change_alone(member):
             return VoterChange(removed=(member,))
-        return self._joint_change(member, [node for node in self._extra if node != member])
+        return self._joint_change(member, [node for node in self._surplus_voters if node != member])
 
     def _may_change_alone(self, node: str) -> bool:
         if self._topology.feature_level < JOINT_CONFIGURATIONS_LEVEL or self._voters_min < TOLERANT_VOTERS_MIN:
@@ -71,7 +73,7 @@ class Spread:
         return None
 
     def _is_spread(self, voters: Collection[str]) -> bool:
-        return vital_places(self._topology, voters) <= self._vital
+        return vital_places(self._topology, voters) <= self._allowed_vital_places
 
     def _has_majority(self, voters: Collection[str]) -> bool:
         return is_quorum(self._is_able, voters)

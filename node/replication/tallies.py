@@ -66,7 +66,7 @@ class Tallies:
         """The counters, by the stored key with which their rows begin."""
         self._lengths: list[int] = []
         """The distinct lengths of those keys, ascending."""
-        self._tallied: dict[int, StateMachine] = {}
+        self._counted_machines: dict[int, StateMachine] = {}
         self._unsaved: defaultdict[int, dict[bytes, None]] = defaultdict(dict)
         """By group, the counters whose stored value is outdated or must be deleted."""
         self._serial = 0
@@ -81,7 +81,7 @@ class Tallies:
 
     def follow_replicas(self) -> None:
         """Begin to count the replicas that are new or replaced, and forget those that are gone."""
-        if self.prefixes and self._tallied != self._machines:
+        if self.prefixes and self._counted_machines != self._machines:
             self._renew()
 
     def of(self, group: int, prefix: bytes) -> Tally:
@@ -113,9 +113,9 @@ class Tallies:
         return b"" if machine is None else add_checksum(machine.state.SerializeToString())[:HEADER_BYTES]
 
     def _renew(self) -> None:
-        self._tallied = dict(self._machines)
+        self._counted_machines = dict(self._machines)
         tallies: dict[bytes, Tally] = {}
-        for group, machine in self._tallied.items():
+        for group, machine in self._counted_machines.items():
             for prefix in self.prefixes if group != SYSTEM_GROUP else ():
                 start = row_key(group, prefix)
                 tally = self._tallies.get(start)
@@ -135,7 +135,9 @@ class Tallies:
             return
         for state_key in self._count(staged):
             group = group_of(state_key)
-            if self._tallied.get(group) is not self._machines.get(group):  # the old tallies must not name this state
+            if self._counted_machines.get(group) is not self._machines.get(
+                group
+            ):  # the old tallies must not name this state
                 self._renew()
             self._stage(group, (staged.changes[state_key] or b"")[:HEADER_BYTES], staged.changes)
 

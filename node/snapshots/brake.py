@@ -35,7 +35,7 @@ class Brake:
         self._lead = 0.0
         self._lead_at_extra_cycle = inf
         """The next extra cycle waits until the stream has made up for the last, or they alone might outrun it."""
-        self._is_hurrying = False
+        self._was_urgent = False
         """Whether the last chunk was urgent. Writers never wait for a transfer that waits for its rate limit."""
         self._has_sent = False
         """Whether a chunk has been sent since the timer was started."""
@@ -48,7 +48,7 @@ class Brake:
         return self._timer is not None or self._clock.now() - self._released_at < PRIORITY_S
 
     def count_written(self, chunks: float) -> None:
-        if not self._is_hurrying or not chunks:
+        if not self._was_urgent or not chunks:
             return
         self._lead += chunks
         if self._lead > LEAD_CHUNKS_MAX and self._timer is None:
@@ -59,14 +59,14 @@ class Brake:
         if not is_urgent:
             self.reset()
             return
-        self._is_hurrying = self._has_sent = True
+        self._was_urgent = self._has_sent = True
         self._lead = max(0.0, self._lead - WRITERS_SHARE)
         if self._lead <= LEAD_CHUNKS_MAX:
             self._release()
 
     def reset(self) -> None:
         """Release the writers, because the transfer has caught up with them, is no repair, or has lost its stream."""
-        self._is_hurrying = False
+        self._was_urgent = False
         self._lead = 0.0
         self._release()
 
@@ -81,7 +81,7 @@ class Brake:
                 self._write_loop.store_once(self._group)
             self._start_timer()
         else:  # the stream stands still, and what is written meanwhile is no fault of the writers
-            self._is_hurrying = False
+            self._was_urgent = False
             self._release()
 
     def _release(self) -> None:

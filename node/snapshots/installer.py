@@ -305,11 +305,11 @@ class SnapshotInstaller:
             else:
                 return
             self._check_replica(installation)
-            if installation.state is None or self._clock.now() - need.progress_at >= self._patience_s(installation):
+            if installation.state is None or self._clock.now() - need.progress_at >= self._silence_s_max(installation):
                 raise SourceSilent(need.obstacle.message)
             await self._clock.sleep(RESUME_PAUSE_S)
 
-    def _patience_s(self, installation: Installation) -> float:
+    def _silence_s_max(self, installation: Installation) -> float:
         """How long to wait for a silent source: as long as it would take to get as far with another."""
         invested_s = min(installation.receiving_s, COPY_KEEP_S) if installation.is_live else 0.0
         has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}

@@ -95,7 +95,7 @@ class LiveCopy:
     def next_chunk(self) -> SnapshotChunk:
         """The next chunk, with its checksum. Raises Damaged, after which the transfer can't go on."""
         self.child_cpu_s = 0.0
-        chunk = self._lost.popleft() if self._lost else self._cut()
+        chunk = self._lost.popleft() if self._lost else self._build_chunk()
         chunk.checksum = checksum_of(chunk, self._checksum)
         size = len(chunk.changes) + len(chunk.table_part)
         self._sent.append((self._checksum, chunk, size))
@@ -127,7 +127,7 @@ class LiveCopy:
             self._tables = None
         self.changed = ChangedKeys()
 
-    def _cut(self) -> SnapshotChunk:
+    def _build_chunk(self) -> SnapshotChunk:
         """Build a new chunk. Changed rows go first, so that their keys do not pile up."""
         are_changes_due = self.changed.is_due
         part = self._tables.take(self.walk, self.changed) if self._tables and not are_changes_due else None

@@ -49,7 +49,7 @@ EXPORT_BACKLOG_MAX = 0.25
 """Each checkpoint adds up to two files to level 0. Leaders reject commands at twice this backlog."""
 
 
-class ViewCopy:
+class ViewTransfer:
     """A snapshot transfer from one engine view, which it owns, for targets of version 0.3.0 and earlier.
 
     It sends the state at its beginning. It fails if the engine closes the view, or the leader compacts the log after
@@ -93,7 +93,7 @@ class ServedCopy:
     id: int
     peer_id: str
     group: int
-    copy: LiveCopy | ViewCopy
+    copy: LiveCopy | ViewTransfer
     state_machine: StateMachine
     """The replica's state machine at the start. While the replica keeps it, only group commits change the rows."""
     brake: Brake
@@ -223,7 +223,7 @@ class SnapshotSource:
             self._replica_set.rebuild_from_peers(group, served.closed_because)
             raise SnapshotRefused(SnapshotRefusal.DAMAGED, served.closed_because) from error
         served.is_repair = self._precedence.is_repair(group, served.peer_id, self._clock.now())
-        if isinstance(copy, ViewCopy):
+        if isinstance(copy, ViewTransfer):
             self._replica_set.report_snapshot_progress(group, served.peer_id, copy.applied_index)
             return chunk
         self._replica_set.report_snapshot_progress(group, served.peer_id, served.state_machine.state.applied_index)
@@ -239,7 +239,7 @@ class SnapshotSource:
         chunk.remaining_bytes = copy.walk.remaining_bytes(chunk.disk_bytes)
         return chunk
 
-    def _note(self, batch: WriteBatch) -> None:
+    def _note_write(self, batch: WriteBatch) -> None:
         held_bytes: dict[ServedCopy, int] = {}
         for served in self._copies.values():
             if isinstance(served.copy, LiveCopy):
@@ -265,12 +265,12 @@ class SnapshotSource:
             )
         self._make_room(peer_id, request)
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        copy: LiveCopy | ViewCopy
+        copy: LiveCopy | ViewTransfer
         if request.accepts_changes:
             copy = LiveCopy(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
         else:
-            copy = ViewCopy(copy_id=copy_id, group=group, view=engine.snapshot())
-        self._write_loop.observe_batch = self._note
+            copy = ViewTransfer(copy_id=copy_id, group=group, view=engine.snapshot())
+        self._write_loop.observe_batch = self._note_write
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
         served = ServedCopy(
             copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake, Race(self._clock.now())
