@@ -1,1 +1,4 @@
-"""One node: its rooms, from the command line down to what runs it. Each imports only rooms below it."""
+"""One node. Start with node.py, which connects its packages, or with server/, where requests arrive.
+
+docs/internals/architecture.md shows the layers, and lists the guarantees that comments cite as P1 to P23.
+"""

@@ -1,4 +1,4 @@
-"""What every package of a node builds its parts from: the settings, and the few things that all of them share."""
+"""The settings and the shared dependencies from which every package of a node builds its parts."""
 
 import random
 from dataclasses import dataclass, field
@@ -33,7 +33,7 @@ class NodeSettings:
     limits: Limits
     gossip: GossipConfig
     possible_members: tuple[str, ...] = ()
-    """Addresses besides the seeds at which the cluster may have survived them."""
+    """Further addresses to ask for an existing cluster, in case it has outlived its seeds."""
     processes: int = 1
     """The nodes that `serve --processes` runs on this machine."""
     scrub_bytes_per_s: int = 0
@@ -44,14 +44,14 @@ class NodeSettings:
     counts_downtime: bool = False
     """Whether log time includes the time for which the node was stopped. Only for a local directory."""
     heal_after_s: int = HEAL_AFTER_S_DEFAULT
-    """What a cluster that this node creates begins with. Different only in the simulator."""
+    """The healing delay of a cluster that this node creates. Different only in the simulator."""
     feature_level_max: int = FEATURE_LEVEL
     """Lower only in the simulator, where it stands for an earlier release."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeContext:
-    """Only the builder of a package gets this. It gives each part what that needs, and no more."""
+    """The dependencies that all packages share. A package's builder passes each of its parts only what that needs."""
 
     settings: NodeSettings
     engine: Engine

@@ -21,7 +21,7 @@ LEVEL_WIDTH = 7  # of "warning"
 
 FIELD_CHARACTERS_MAX = 16_384
 WHOLE_FIELDS = ("operation", "exception")
-"""The audit log limits the first itself, and a traceback is useless without its end."""
+"""Fields that are never cut: the audit log limits `operation` itself, and a traceback is useless without its end."""
 
 
 def configure_logs(level: str, log_format: str, stream: TextIO | None = None, *, process: int | None = None) -> None:
@@ -72,7 +72,7 @@ def make_formatter(log_format: str, process: int | None = None) -> logging.Forma
 
 
 def cut_long_fields(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """The text of an error may quote the input of a client, which must not decide how much the node writes (P8)."""
+    """Truncate long fields. An error may quote a client's input, which must not decide how much is logged (P8)."""
     for name, value in event.items():
         if isinstance(value, str) and len(value) > FIELD_CHARACTERS_MAX and name not in WHOLE_FIELDS:
             event[name] = f"{value[:FIELD_CHARACTERS_MAX]}... ({len(value)} characters)"
@@ -80,7 +80,7 @@ def cut_long_fields(_logger: Any, _method: str, event: MutableMapping[str, Any])
 
 
 def render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
-    """`time level component event field=… field=…`."""
+    """Format an event as `time level component event field=… field=…`."""
     time, level = event.pop("time"), event.pop("level")
     component, name = event.pop("component"), event.pop("event")
     words = [time, f"{level:<{LEVEL_WIDTH}}", component, one_line(name)]

@@ -18,7 +18,7 @@ CGROUP_RATIO = 0.75
 """The rest of a cgroup's limit is for the system's cache of the files, and for the buffers of sockets."""
 
 MACHINE_RATIO = 0.25
-"""Other programs may run on a machine without limits, such as the three nodes of `ringhold dev`."""
+"""Other applications may run on a machine without limits, such as the three nodes of `ringhold dev`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class MemoryBudget:
 
     @property
     def cache_bytes(self) -> int:
-        """Each of: the row cache, the caches of SQLite together, and a write buffer of RocksDB."""
+        """The size of each of these: the row cache, all caches of SQLite together, and a write buffer of RocksDB."""
         return min(8 * MIB, self.total_bytes // 64)
 
     @property
@@ -98,7 +98,7 @@ class MemoryBudget:
 
     @property
     def gathered_bytes(self) -> int:
-        """Records that a gateway has collected for answers. For each of: pages, batches, watchers that are behind."""
+        """Records that a gateway has collected for answers. Pages, batches and lagging watchers each get this much."""
         return self.total_bytes // 32
 
     @property
@@ -118,7 +118,7 @@ class MemoryBudget:
 
     @property
     def watches(self) -> int:
-        """A stream with one watch needs about 50 KiB."""
+        """The number of watches. A stream with one watch needs about 50 KiB."""
         return self.total_bytes // (48 * 1024)
 
     @property
@@ -157,9 +157,9 @@ def cgroup_quotas(root: Path) -> Iterator[int]:
 
 
 def cgroup_folders(root: Path, controller: str) -> Iterator[Path]:
-    """The folders that may have a controller's limits for this process.
+    """The directories that may have a controller's limits for this process.
 
-    In a container, the mounted folder may be that of its own cgroup, whatever the path says. So all parents are tried.
+    In a container, the mounted directory may be its own cgroup, whatever the path says. So all parents are tried.
     """
     try:
         memberships = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()

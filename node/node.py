@@ -188,7 +188,7 @@ class RunningNode:
         self._connect_services(context)
 
     def _connect_replicas(self, context: NodeContext) -> None:
-        """The parts that keep the replicas of this node: Raft, their disk and their copies."""
+        """The parts that keep the replicas of this node: Raft, their disk and snapshot transfers."""
         settings, engine, clock = self.settings, context.engine, context.clock
         self.replication = Replication(
             process=NodeProcess(settings.node.id, settings.generation),
@@ -335,7 +335,7 @@ class RunningNode:
     async def start(self, peer_server: RequestServer | None = None) -> None:
         """Start all loops. `is_ready` becomes true when the node serves requests.
 
-        `peer_server` stands in front of `peer_service`.
+        `peer_server`, if given, is a wrapper around `peer_service`.
         """
         self.membership.save_start()
         inbox, source = self.replication.inbox, self.snapshots.source
@@ -383,7 +383,7 @@ class RunningNode:
 
     @property
     def is_ready(self) -> bool:
-        """Whether this node accepts requests. One that is cut off does, because it still serves stale reads."""
+        """Whether this node accepts requests. A node that is cut off does, because it still serves stale reads."""
         return self._is_serving and not self.is_draining and not self._is_left_behind
 
     @property
@@ -647,7 +647,7 @@ class RunningNode:
         self._warn_of_fewer_copies(topology)
 
     def _warn_of_fewer_copies(self, topology: Topology) -> None:
-        """A scale-down by an orchestrator shows no plan and asks for no confirmation."""
+        """Warn if partitions now get fewer replicas, because an orchestrator scales down without a confirmation."""
         copies = planned_copies(topology)
         if copies < self._planned_copies:
             for _, _, message in missing_nodes(topology):

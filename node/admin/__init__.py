@@ -1,1 +1,1 @@
-"""What a node reports about itself and the cluster."""
+"""Answers operators: status and health (start with status.py), activity, access rules, quotas and scrubs."""

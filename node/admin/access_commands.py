@@ -33,7 +33,7 @@ from ..statemachine.levels import not_enabled
 
 SIGN_OUTS_AT_ONCE_MAX = 20
 SIGN_OUT_INTERVAL_S = 3.0
-"""For each user at each node. Signing out needs no right, and makes all nodes fetch a new topology."""
+"""The rate limit of sign-outs, per user and node. A sign-out needs no permission, and makes a new topology."""
 
 
 class AccessCommands:
@@ -54,7 +54,7 @@ class AccessCommands:
         self._members = members
         self._clock = clock
         self._sign_outs_paid_at: dict[str, float] = {}
-        """For each user, when its sign-outs would be over if they had kept the interval."""
+        """A leaky bucket for each user: the time at which its earlier sign-outs stop counting."""
 
     async def list_access(self, _request: auth_pb2.ListAccessRequest, _deadline: float) -> auth_pb2.ListAccessResponse:
         """All rules that this node knows, without the hashes of tokens."""
@@ -63,7 +63,7 @@ class AccessCommands:
     async def change_access(
         self, request: auth_pb2.ChangeAccessRequest, deadline: float, author: Author | None = None
     ) -> auth_pb2.ChangeAccessResponse:
-        """Commit a change if its author still has the right, and wait until the nodes use it.
+        """Commit a change if its author still has the permission, and wait until the nodes use it.
 
         Raises AccessDenied, InvalidRequest, ChangeRefused, Unsupported and Unavailable.
         """
@@ -91,7 +91,7 @@ class AccessCommands:
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
     def _admit_sign_out(self, operations: Sequence[AccessOperation], author: Author | None, level: int) -> None:
-        """Raises AccessDenied, Unsupported and RateLimited."""
+        """Check the author, feature level and rate of a sign-out. Raises AccessDenied, Unsupported and RateLimited."""
         if author is None or not is_sign_out(operations, author):
             raise error_for(Reason.PERMISSION_DENIED, "a session is ended with its own token, and by itself")
         if level < ENDED_SESSIONS_LEVEL:
@@ -142,7 +142,7 @@ class AccessCommands:
 
         def change(before: Topology) -> Topology:
             after = changes.change_access(before, operations)
-            # Without a difference, it may be the retry of a change that has taken its own author's right.
+            # Without a difference, it may be the retry of a change that has revoked its own author's permission.
             if after is not before and not (author is not None and is_sign_out(operations, author)):
                 check_author(author, Right.ADMIN, before.access)
             return after

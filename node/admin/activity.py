@@ -73,11 +73,11 @@ class KeyLoadSamples:
 
 
 class ActivityLog:
-    """The slow requests, keys and callers of this node. The server fills it, and `start` tells it the rest."""
+    """The slow requests, hot keys and heavy callers of this node. server/metrics/observer.py fills it."""
 
     def __init__(self, *, node_name: str, clock: Clock, log: EventLog) -> None:
         self.keys = HeavyHitters[tuple[bytes, bool]](clock.now())
-        """Each with whether it was written."""
+        """Sampled (key, is_write) pairs."""
         self.callers = HeavyHitters[str](clock.now())
         self.key_load = KeyLoadSamples(clock.now())
         self._node_name = node_name
@@ -89,7 +89,7 @@ class ActivityLog:
         self._totals: Callable[[], NodeActivity] = NodeActivity
 
     def start(self, totals: Callable[[], NodeActivity]) -> None:
-        """The server is built later than this, because it serves this too."""
+        """Set the source of the node's totals. It belongs to the server, which is built after this log."""
         self._totals = totals
 
     def add_slow(self, slow: SlowRequest, now: float) -> None:

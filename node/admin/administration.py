@@ -1,4 +1,4 @@
-"""Builds the parts that answer operators: users and rights, status and activity, and where a key lives."""
+"""Builds the parts that answer operators: users and permissions, status and activity, and where a key lives."""
 
 from collections.abc import Callable, Sequence
 

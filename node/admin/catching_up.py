@@ -1,4 +1,4 @@
-"""Whether this node carries its share of the quorums, so that an orchestrator may stop another one.
+"""Decides whether this node's replicas count for their quorums, so that an orchestrator may stop another node.
 
 A node serves as a gateway long before that. An orchestrator stops the next node as soon as all others look healthy, so
 it must ask this instead. See docs/operate/kubernetes.md, "Readiness".
@@ -25,7 +25,7 @@ ANNOUNCEMENT_S = 30.0
 
 
 class CatchingUp:
-    """Judges the local replicas when it is asked.
+    """Checks on demand whether the local replicas have caught up.
 
     Once the node has caught up, elections and moves do not count against it, because one failure elsewhere causes these
     on all nodes at once. It starts over if it is cut off, or loses a replica that it had. Later lag counts
@@ -61,9 +61,10 @@ class CatchingUp:
         return self._later_lag(topology, self._held, now)
 
     def _later_lag(self, topology: Topology, held: Iterable[int], now: float) -> str:
-        """Under overload every node can be behind in some group, and clients would find no ready node.
+        """Why this node is behind again after it had caught up; empty unless it is the lagging node with the lowest id.
 
-        One unready node is enough to pause a rollout, so only the one with the lowest id reports its lag.
+        Under overload all nodes can lag, and clients would find none ready. One unready node suffices to pause a
+        rollout.
         """
         replicas = self._replica_set.replicas
         behind = [

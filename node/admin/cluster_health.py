@@ -32,12 +32,12 @@ from .copy_status import encode_copy, reported_copies, stall_text
 from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
-"""Names or numbers that a message lists. It only counts the others."""
+"""A message lists this many names or numbers, and only counts the others."""
 
 STALLS_SHOWN_MAX = 3
 
 Problem: TypeAlias = tuple[cluster_pb2.ClusterHealth, str, str]
-"""(health, reason for programs, message for people)."""
+"""(health, reason for applications, message for people)."""
 
 HEALTHY = cluster_pb2.CLUSTER_HEALTH_HEALTHY
 DEGRADED = cluster_pb2.CLUSTER_HEALTH_DEGRADED
@@ -47,7 +47,7 @@ RISKS = {
     1: "with a single copy of the data, losing one disk loses the data",
     2: "with two copies of the data, reads and writes stop if either node does",
 }
-"""By the number of replicas of a partition."""
+"""The warning for a low number of replicas per partition."""
 
 LEADERSHIP_BLOCKERS = {
     DRAINING: ("NODE_STOPPING", "stopping"),
@@ -220,7 +220,11 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from mode_problems(report)
     yield from instant_problems(report)
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
-        yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for a program's keys
+        yield (
+            HEALTHY,
+            reason,
+            message,
+        )  # every request is served, and an upgrade must not wait for an application's keys
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -301,7 +305,7 @@ def disk_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def sick_disk_problems(report: ClusterReport) -> Iterator[Problem]:
-    """As with a dead node, the cluster is healthy again when a stalled one is vacated and its replicas are rebuilt."""
+    """Stalled and slow disks. A stalled node stops degrading the cluster once it is vacated, as a dead node does."""
     nodes = [node for node in report.topology.nodes if node.state is not NodeState.REMOVED]
     if stalled := [node for node in nodes if node.id in report.stalled]:
         health = HEALTHY if all(node.state is NodeState.VACATED for node in stalled) else DEGRADED
@@ -336,7 +340,7 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def lag_problems(report: ClusterReport) -> Iterator[Problem]:
-    """If another node stopped now, writes would wait until these nodes have caught up."""
+    """Nodes that are catching up. If another node stopped now, writes would wait for them."""
     entries, full = report.entries_behind, nodes_with_blocker(report, DISK_FULL)
     names = []
     for node in report.topology.nodes:
@@ -352,7 +356,7 @@ def lag_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def copy_problems(report: ClusterReport) -> Iterator[Problem]:
-    """A stalled move leaves the cluster healthy: no replica is missing, and an upgrade may be what ends the stall."""
+    """Stalled snapshot transfers. A stalled move is healthy: no replica is missing, and an upgrade may end it."""
     stalled = [(node, copy) for (node, _), copy in report.copies.items() if copy.is_stalled]
     if stalled:
         health = DEGRADED if any(node in report.voters_of(copy.group) for node, copy in stalled) else HEALTHY
@@ -362,7 +366,7 @@ def copy_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def healing_problems(report: ClusterReport) -> Iterator[Problem]:
-    """A dead node that is VACATED leaves the cluster healthy. Until its replicas are rebuilt, they count as missing."""
+    """Blocked healing and vacated nodes. A vacated node is no degradation, but its missing replicas are."""
     for wait in report.healing.waits:
         if wait.is_blocked:
             yield DEGRADED, "HEALING_BLOCKED", wait.message
@@ -375,7 +379,7 @@ def healing_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def move_problems(report: ClusterReport) -> Iterator[Problem]:
-    """The cluster stays healthy: the old replicas serve, and a restart that enlarges a disk must not wait."""
+    """Moves that wait for disk space. The cluster stays healthy, so that a restart to enlarge a disk need not wait."""
     missing = report.missing_space
     full = (node for node in report.topology.nodes if node.id in missing)
     if names := sorted(f"{node.name} ({ceil(missing[node.id] / MIB):,} MiB more)" for node in full):
@@ -406,7 +410,7 @@ def duplicate_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def failed_index_problems(report: ClusterReport) -> Iterator[Problem]:
-    """The cluster stays healthy, or one user's bad record would stop whatever waits for health, such as an upgrade."""
+    """Failed index builds. The cluster stays healthy, or one user's bad record would block, for example, an upgrade."""
     names = sorted({name for each in report.descriptions.values() for name in each.failed_indexes})
     if names:
         have = counted(names, "index has", "indexes have")
@@ -440,7 +444,7 @@ def mode_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def instant_problems(report: ClusterReport) -> Iterator[Problem]:
-    """The cluster stays healthy, because an instant only takes space, and ends by itself."""
+    """Abandoned consistent snapshots. The cluster stays healthy, because they only take space, and expire."""
     instants = [instant for each in report.descriptions.values() for instant in each.abandoned_instants]
     if instants:
         have = counted(list({each.id for each in instants}), "backup or export has", "backups or exports have")
@@ -449,7 +453,7 @@ def instant_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:
-    """Whether there are fewer eligible nodes than the replication factor requires."""
+    """The problem that there are fewer eligible nodes than the replication factor requires."""
     wanted = topology.replication_factor
     eligible = [node for node in topology.nodes if node.state in ELIGIBLE_STATES and not node.cordoned]
     if len(eligible) >= wanted or all(len(targets) == wanted for targets in topology.targets):
@@ -468,7 +472,7 @@ def planned_copies(topology: Topology) -> int:
 
 
 def missing_hosts(topology: Topology) -> Iterator[Problem]:
-    """Whether the processes of one machine make up for missing machines, so that a group can't do without it.
+    """The problem that several processes of one machine hold so many replicas of a group that it needs that machine.
 
     The cluster stays healthy, because a cluster on one machine may be what the operator wants.
     """

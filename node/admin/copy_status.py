@@ -1,4 +1,4 @@
-"""Lists the snapshots of all nodes in the status: a pure function of the descriptions of the nodes."""
+"""Lists the snapshot transfers (*copies*) of all nodes for the status: pure functions of the nodes' descriptions."""
 
 from collections.abc import Mapping
 
@@ -8,7 +8,7 @@ from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 
 
 def reported_copies(topology: Topology, descriptions: Mapping[str, DescribeReply]) -> dict[tuple[str, int], CopyState]:
-    """By the id of the target and the group: the stalled ones first, then the running ones."""
+    """All transfers by (target node id, group): the stalled ones first, then the running ones."""
     groups = set(topology.groups)  # a faulty member must not make the status fail (P11)
     copies = [(node, copy) for node, each in descriptions.items() for copy in each.copies if copy.group in groups]
     copies.sort(key=lambda each: (not each[1].is_stalled, not each[1].is_running, each[1].group, each[0]))

@@ -1,4 +1,4 @@
-"""Answers the Cluster service's request where a key is stored."""
+"""Implements `Cluster.Explain`, which shows where a key is stored."""
 
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import cluster_pb2

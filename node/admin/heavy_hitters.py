@@ -18,7 +18,8 @@ Counted = TypeVar("Counted", bound=Hashable)
 
 
 class HeavyHitters(Generic[Counted]):
-    """
+    """Estimates the rates of the most frequent items.
+
     >>> seen = HeavyHitters(now=0.0)
     >>> for number in range(3_000):
     ...     seen.add("hot" if number % 3 == 0 else number, 1, 1, now=number / 300)

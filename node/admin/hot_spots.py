@@ -45,7 +45,7 @@ def find_outliers(amounts: Mapping[int, float], total: float, partitions: int, a
 
 
 def large_partitions(topology: Topology, descriptions: Iterable[DescribeReply]) -> list[Outlier]:
-    """There are none unless every partition has reported its size: those that have not might be as large."""
+    """The oversized partitions. Empty unless all have reported their size, because the others might be as large."""
     led = [each for described in descriptions for each in described.led_groups if each.group != SYSTEM_GROUP]
     sizes = {partition_of_group(each.group): each.bytes for each in led if each.HasField("bytes")}
     if len(sizes) < topology.partitions:
@@ -70,7 +70,7 @@ def hot_spot_problems(topology: Topology, descriptions: Mapping[str, DescribeRep
 
 
 def cause_of_load(partition: int, rate: float, topology: Topology, descriptions: Iterable[DescribeReply]) -> str:
-    """It names a tag only in a cluster without users, because the right to see the status is none to see keys."""
+    """Why a partition is busy. A tag is named only without users: the status permission does not allow reading keys."""
     tags: Counter[bytes] = Counter()
     for described in descriptions:
         for each in described.load.hash_tags:

@@ -29,7 +29,7 @@ USER_NAMED_FROM_RATIO = 0.25
 
 
 class FullestTable(NamedTuple):
-    """How much of a partition's table of outcomes is used, and by whom most of it."""
+    """The fullest table of request outcomes: its used fraction, its partition, and the user with the largest part."""
 
     ratio: float = 0.0
     partition: int = 0

@@ -75,7 +75,7 @@ class QuotaCommands:
     async def list_quotas(
         self, _request: usage_pb2.ListQuotasRequest, deadline: float, user: Permissions | None = None
     ) -> usage_pb2.ListQuotasResponse:
-        """If a node is slow to answer, its figures are the earlier ones, as their age shows."""
+        """The quotas that the user may see, with their usage. A slow node's figures are older, as `age_ms` shows."""
         if self._store.topology.quotas:
             with suppress(TimeoutError):
                 async with asyncio.timeout((deadline - self._clock.now()) / 2):

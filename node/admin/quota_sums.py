@@ -1,6 +1,6 @@
-"""Sums the tallies of all leaders for each quota, and tells this node's leaders which quotas are used up.
+"""Sums the usage counters of all leaders for each quota, and tells this node's leaders which quotas are used up.
 
-See node/usage/.
+In each *round*, the node asks every node for the counters of the partitions that it leads. See node/usage/.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from ..statemachine.quotas import FullQuotas
 
 BUSY_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 3.0
-"""The pause between two rounds, if the last one has found a change, and if not."""
+"""The pause between two rounds: BUSY if the last round found a change, otherwise IDLE."""
 
 NODES_PER_INTERVAL = 16
 """A round asks every node, so the pauses of a larger cluster grow with it."""
@@ -30,7 +30,7 @@ FRESH_S = 0.25
 
 
 class QuotaUse(NamedTuple):
-    """`age_s` is that of the oldest figure of a partition; None if one has not been counted yet."""
+    """A quota's usage. `age_s` is the age of the oldest partition count; None until all partitions are counted."""
 
     quota: Quota
     used_bytes: int
@@ -39,13 +39,13 @@ class QuotaUse(NamedTuple):
 
 @dataclass(slots=True)
 class Figures:
-    """What is known of one prefix, by group. `counted_at` has only the groups whose figures were complete."""
+    """The usage of one prefix, by group. `counted_at` has only the groups whose counts were complete."""
 
     used_bytes: dict[int, int] = field(default_factory=dict)
     counted_at: dict[int, float] = field(default_factory=dict)
 
     def update(self, groups: list[int], tally: QuotaTally, asked_at: float) -> None:
-        """A replica that is still counting knows less than the leader before it did."""
+        """Merge one node's counters. An incomplete count never lowers a figure, because the last leader knew more."""
         used = dict(zip(groups, tally.used_bytes, strict=True))
         for group in tally.uncounted_groups:
             if group in used:
@@ -70,7 +70,7 @@ class QuotaSums:
         self._round_ended_at: float | None = None
 
     def adopt(self, topology: Topology) -> None:
-        """A new limit holds at once, because the figures stay."""
+        """Adopt the quotas of a new topology. A changed limit applies at once, because the counts are kept."""
         if topology.quotas != self.quotas:
             self.quotas = topology.quotas
             self._figures = {each.prefix: self._figures.get(each.prefix) or Figures() for each in self.quotas}
@@ -94,7 +94,7 @@ class QuotaSums:
         return (quota.bytes_max - sum(self._figures[quota.prefix].used_bytes.values())) / len(self._node_ids())
 
     def serve(self, _request: Request | None = None) -> Reply:
-        """The tallies of the partitions that this node leads."""
+        """The usage counters of the partitions that this node leads."""
         tallies = self._replication.tallies
         tallies.follow_replicas()
         hosted = self._replication.groups
@@ -127,7 +127,7 @@ class QuotaSums:
                     await self._have_changed.wait()
 
     async def refresh(self, age_s_max: float = FRESH_S) -> None:
-        """Ask all nodes for their tallies, unless that has just been done."""
+        """Ask all nodes for their usage counters, unless that has just been done."""
         async with self._round:
             asked_at = self._clock.now()
             if self._round_ended_at is not None and asked_at - self._round_ended_at < age_s_max:

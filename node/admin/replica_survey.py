@@ -18,7 +18,7 @@ from ..runtime.slices import ITEM_WORK, Slice
 
 @dataclass(slots=True)
 class ReplicaSurvey:
-    """Numbers of partitions. `lag_entries` has, by node id, the committed entries that followers of this node lack."""
+    """Counts of unhealthy partitions. `lag_entries` has, by node id, the entries that this node's followers lack."""
 
     leaderless: int = 0
     under_replicated: int = 0
@@ -26,7 +26,7 @@ class ReplicaSurvey:
 
 
 async def survey_replicas(topology: Topology, replication: Replication, node_id: str, clock: Clock) -> ReplicaSurvey:
-    """A node that is starting or cut off reaches no other replica, and counts the partitions accordingly."""
+    """Judge all partitions. A node that is starting or cut off reaches no other replica, and counts accordingly."""
     survey = ReplicaSurvey()
     peers = {node.id for node in topology.nodes if node.id != node_id and replication.liveness.is_peer_alive(node.id)}
     peers = {peer for peer in peers if not replication.liveness.was_peer_stalled(peer)}
@@ -53,5 +53,5 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
 
 
 def knows_leader(replica: Replica[PendingCommand], now: float) -> bool:
-    """`Replica.leader` is not enough: a replica that can't be a candidate remembers a dead leader."""
+    """Whether a replica has a live leader. `Replica.leader` may be a dead one, if the replica can't be a candidate."""
     return replica.has_majority_support(now) if replica.is_leader else replica.supports_leader(now)

@@ -13,7 +13,7 @@ from .status import encode_unhealthy_replicas
 
 
 class ScrubReports:
-    """`unhealthy` returns the replicas of this node that must be rebuilt."""
+    """Serves `Cluster.Scrub`. `unhealthy` returns the replicas of this node that must be rebuilt."""
 
     def __init__(
         self, *, node_name: str, scrubber: Scrubber, unhealthy: Callable[[], Iterable[UnhealthyReplica]]

@@ -169,7 +169,7 @@ class ClusterStatusCollector:
         )
 
     def _check_still_member(self, report: ClusterReport) -> None:
-        """After a removal the other nodes close their connections to this one. To it, all of them seem to be down."""
+        """Raise Unavailable if this node may have been removed. All other nodes would then seem to be down."""
         own = report.topology.node(self._node_id)
         is_leaving = own is None or own.state in {NodeState.LEAVING, NodeState.REMOVED}
         if is_leaving and not report.descriptions.keys() - {self._node_id}:
@@ -238,7 +238,7 @@ def encode_outcome_tables(described: DescribeReply) -> cluster_pb2.OutcomeTables
 
 def encode_node(topology: Topology, node: NodeRecord, member: Member | None) -> cluster_pb2.Node:
     """The node as the topology describes it, with its liveness and current addresses from gossip."""
-    is_vacated = node.state is NodeState.VACATED  # programs that were written against a release know no such state
+    is_vacated = node.state is NodeState.VACATED  # applications written against a release know no such state
     return cluster_pb2.Node(
         id=node.id,
         name=node.name,

@@ -9,11 +9,11 @@ from ..replication.replication import Replication
 from ..statemachine.records import RecordStateMachine
 
 OVERDUE_MS = 5_000
-"""A part is finished within 3 s of its gateway's death, so an older one points to a home without a quorum."""
+"""A prepared part ends within 3 s of its gateway's death, so an older one suggests that its home lacks a quorum."""
 
 
 def count_transactions(replication: Replication, led: Iterable[int], timeout_factor: float) -> TransactionCounts:
-    """Ages are in log time, which stands still while a partition has no leader."""
+    """Count prepared parts, decisions, claims and waiters. Ages are in log time, which stops without a leader."""
     groups, queues = replication.groups, replication.proposals.lock_queues.by_group.values()
     counts = TransactionCounts(
         waiting_commands=sum(len(queue.waiters) for queue in queues), waiting_reads=groups.waiting_reads

@@ -1,1 +1,1 @@
-"""The `ringhold` program: the commands that run a node or work on its files, joined with those of a client."""
+"""The `ringhold` command. Start with root.py, which adds the commands for nodes (commands/) to those of api/cli."""

@@ -1,4 +1,4 @@
-"""The old names of settings and of the keys in the files of `recover`, which lead to the present ones.
+"""Keeps the old names working: those of settings, and of the keys in the files of `recover`.
 
 See docs/reference/deprecated.md.
 """
@@ -39,7 +39,7 @@ RECOVERY: OldKeys = {
 
 
 def recovery_fields(fields: object) -> object:
-    """The content of a report or a plan of `recover`. Reading it ignores the old keys."""
+    """Add the old keys to a report or a plan of `recover`. They are ignored when it is read."""
     return with_old_keys(fields, RECOVERY)
 
 
@@ -59,7 +59,7 @@ def warnings_about(given: "Mapping[str, Given]") -> Iterator[str]:
 
 
 def secret_of_local_cluster(config: "NodeConfig", given: "Mapping[str, Given]") -> Path | None:
-    """The cluster secret for a node that is started as before there were secrets. None for every other node.
+    """The secret file for a local cluster whose command lines predate cluster secrets. None for every other node.
 
     Nodes that only this machine can reach can share a file of their user, so the secret keeps its protection. Those
     that form a cluster by the old `expect` create it, under the address of the first seed. Those that join

@@ -34,7 +34,7 @@ class Setting:
 
     @property
     def flag(self) -> str:
-        """Empty if the setting has no flag."""
+        """The command-line flag. Empty if the setting has none."""
         return "--" + self.name.replace("_", "-") if self.shown.placeholder or self.is_switch else ""
 
     @property
@@ -65,7 +65,7 @@ class Given:
 
 
 class FileSchema(GenerateJsonSchema):
-    """TOML has no null, and no key of the file is required, because a flag or a variable can replace it."""
+    """Generates the schema of the TOML file: no nulls, and no required keys, since flags or variables can set them."""
 
     def nullable_schema(self, schema: Any) -> Schema:
         return self.generate_inner(schema["schema"])

@@ -1,4 +1,4 @@
-"""Starts, watches and stops several node processes on this machine. For `ringhold dev` and the demos."""
+"""Starts, watches and stops several node processes on this machine, for `ringhold dev` and the demos."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ READ_BYTES = 64 * 1024
 LINE_BYTES_MAX = 1024 * 1024
 
 TLS_VARIABLES = "RINGHOLD_TLS_"
-"""The beginning of variables that commands use, too. They may be for another cluster, so local nodes don't get them."""
+"""Client commands use these variables too, possibly for another cluster, so local nodes don't inherit them."""
 
 CLEAN_EXIT_CODES = (0, -signal.SIGTERM)  # killed by SIGTERM before it had installed its handler
 
@@ -43,7 +43,7 @@ class NodeProcesses:
         self._report = report
         self._arguments = arguments
         self._secret_file = nodes[0].data_dir.parent / SECRET_FILE
-        """Shared by all nodes next to the same folder, also by those of other instances."""
+        """Shared by all nodes under the same parent directory, also by those of other instances."""
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._watchers: list[asyncio.Task[None]] = []
         self._is_stopping = False

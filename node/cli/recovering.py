@@ -40,7 +40,7 @@ STYLES = {
 
 @contextmanager
 def locked_nodes(folders: Sequence[Path]) -> Iterator[list[StoppedNode]]:
-    """The stopped nodes of the folders, locked while the block runs. Raises CommandFailed if one can't be used."""
+    """The stopped nodes in these directories, locked during the block. Raises CommandFailed if one can't be used."""
     if len({folder.resolve() for folder in folders}) < len(folders):
         raise UsageError("a data directory is given twice")
     try:
@@ -53,7 +53,7 @@ def locked_nodes(folders: Sequence[Path]) -> Iterator[list[StoppedNode]]:
 
 
 def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:
-    """A node that is left out counts as lost, so a directory stands for all its processes. Raises CommandFailed."""
+    """Add the directories of all processes under each one, because an omitted node counts as lost."""
     given = {path.resolve() for path in data_dirs}
     try:
         found = [(path, folder) for path in data_dirs for folder in member_folders(path)]
@@ -118,7 +118,7 @@ def first_holder(nodes: Sequence[StoppedNode], partition: int) -> StoppedNode:
 
 
 def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
-    """Raises CommandFailed if the nodes have no record of the partition, or a damaged one."""
+    """Print a partition's intact records. Raises CommandFailed if there are none, or some may be missing."""
     node = first_holder(nodes, partition)
     group, damaged = group_of_partition(partition), 0
 
@@ -141,7 +141,7 @@ def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
 
 
 def read_plan(path: Path) -> RecoveryPlan:
-    """Raises CommandFailed."""
+    """Read the output of `recover plan`. Raises CommandFailed."""
     with document_text(RecoveryPlan.KIND, path) as text:
         return decode_document(RecoveryPlan, text)
 

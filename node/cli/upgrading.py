@@ -1,4 +1,4 @@
-"""What `upgrade` does to data directories, and how it shows that."""
+"""The actions of `ringhold upgrade` on data directories, with their announcements, confirmations and results."""
 
 import asyncio
 import secrets
@@ -53,7 +53,7 @@ RESULTS: dict[UpgradeAction, str] = {
 
 @dataclass(frozen=True, slots=True)
 class DirectorySummary:
-    """`partitions` and `needed_bytes` describe the new files. They are None unless these are being written."""
+    """One data directory. `partitions` and `needed_bytes` describe the new files, and are None if none are written."""
 
     path: str
     node: str
@@ -65,7 +65,7 @@ class DirectorySummary:
 
 @dataclass(frozen=True, slots=True)
 class RecordSummary:
-    """`moved_records` get another partition by their hash tag. `unapplied_writes` are taken from the logs."""
+    """The data to convert. `moved_records` change partition by hash tag. `unapplied_writes` come from the logs."""
 
     partitions: int
     records: int

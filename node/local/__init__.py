@@ -1,1 +1,1 @@
-"""Nodes that run for a local directory, a test or `ringhold dev`."""
+"""Runs nodes on this machine: for `Client.local` (start with __main__.py), and for tests and `dev` (children.py)."""

@@ -29,7 +29,7 @@ LOG_LINES_SHOWN = 20
 
 @dataclass(frozen=True, slots=True)
 class LocalNode:
-    """Name, listening addresses and data folder of a node to run."""
+    """Name, listening addresses and data directory of a node to run."""
 
     name: str
     grpc: str
@@ -38,7 +38,7 @@ class LocalNode:
 
 
 def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
-    """Nodes named node-1, node-2, …. Each gets the next two ports and its own folder.
+    """Nodes named node-1, node-2, …. Each gets the next two ports and its own directory.
 
     >>> local_nodes(Path("d"), [5001, 5002])
     [LocalNode(name='node-1', grpc='127.0.0.1:5001', http='127.0.0.1:5002', data_dir=PosixPath('d/node-1'))]
@@ -82,11 +82,11 @@ class ChildNode:
 
     @property
     def exit_code(self) -> int | None:
-        """None while the node runs."""
+        """The exit code of the process; None while it runs."""
         return self._process.poll()
 
     def kill(self) -> None:
-        """Returns when the process has ended."""
+        """Kill the process, and wait until it has ended."""
         with self._process:  # closes its stdin, and waits
             self._process.kill()
 
@@ -96,7 +96,7 @@ class ChildNode:
         return "\n".join([f"{self.node.name} {problem}:", *lines[-LOG_LINES_SHOWN:]])
 
     def disown(self) -> None:
-        """In a forked process, which must neither keep the node alive by its pipe, nor stop it."""
+        """Release the node in a forked process, which must neither keep it alive by its pipe nor stop it."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._process.returncode = 0  # so that Popen sends no signal, and does not warn that the node is running
@@ -122,7 +122,7 @@ def environment_with(settings: Mapping[str, object]) -> dict[str, str]:
 
 
 def wait_for_start(children: Sequence[ChildNode]) -> str | None:
-    """Returns None when all nodes serve, or else why one of them does not."""
+    """Wait until all nodes serve. Returns None, or the reason why one of them does not."""
     deadline = time.monotonic() + READY_TIMEOUT_S
     waiting = list(children)
     while waiting := [child for child in waiting if not is_ready(child.node)]:

@@ -1,5 +1,6 @@
 """Ends the node of a local directory when it has no clients. It imports little, because it runs before the node loads.
 
+The *gate* is the lock file that serializes the arrival of clients with the start and the end of the node.
 See docs/internals/architecture.md, "Local directories".
 """
 
@@ -23,7 +24,7 @@ CHECK_INTERVAL_S = 0.05
 
 
 class Lifetime:
-    """Holds the node's lock. Create it while the gate is locked."""
+    """Holds the node's lock file, and stops the node when it is unused. Create it while the gate is locked."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -43,7 +44,7 @@ class Lifetime:
         threading.Thread(target=self._watch, daemon=True, name="clients").start()
 
     def stop_with(self, stop: Callable[[], object]) -> None:
-        """From now on, the thread calls `stop` instead of ending the process at once."""
+        """Have the thread call `stop` from now on, instead of ending the process at once."""
         self._stop = stop
 
     def report(self, **fields: str | int) -> None:
@@ -60,11 +61,11 @@ class Lifetime:
             os._exit(code)
 
     def _note_signal(self, *_: object) -> None:
-        """A signal only cancels `keep_alive`: systemd signals all processes at once, and clients may still write."""
+        """Cancel `keep_alive` but keep running: systemd signals all processes at once, and clients may still write."""
         self._was_signalled = True
 
     def _watch(self) -> None:
-        """Exits at once if the directory is deleted or moved, because a new one may take its path."""
+        """Stop the node when unused. Exit at once if the directory is deleted or moved: another may take its path."""
         try:
             with closing(Gate(self._directory)) as gate, closing(LockFile(self._directory / CLIENTS_FILE)) as clients:
                 while self._file.is_at(self._directory / NODE_FILE):

@@ -19,7 +19,7 @@ from ..datadir.process_folders import further_members, process_folder
 from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 
 PORT_STEP = 2
-"""The default ports are neighbours, so the processes use one range without gaps."""
+"""What each process adds to the ports. The default ports are neighbours, so the range has no gaps."""
 PORT_MAX = 65_535
 
 AUTO_BUDGET_BYTES_MIN = 512 * MIB
@@ -37,7 +37,7 @@ def usable_cores(root: Path = Path("/")) -> int:
 
 
 def fitting_processes(config: NodeConfig) -> int:
-    """The number that the setting asks for on this machine, whatever the data directory has."""
+    """The number of processes that the setting asks for on this machine, whatever the data directory has."""
     if config.processes != "auto":
         return config.processes
     return max(1, min(usable_cores(), config.memory.total_bytes // AUTO_BUDGET_BYTES_MIN, PROCESSES_MAX))
@@ -129,7 +129,7 @@ def process_config(machine: NodeConfig, number: int, given: Container[str]) -> N
 
 
 def formation_settings(machine: NodeConfig, number: int, count: int) -> dict[str, object]:
-    """Only first processes count for `bootstrap_expect`, so that no cluster forms from those of one machine."""
+    """A process's seeds and `bootstrap_expect`. Only first processes count, so one machine can't form the cluster."""
     seeds, expected = machine.seeds, machine.bootstrap_expect
     if not seeds:  # a cluster by itself, in which each process must be able to find the others
         seeds = tuple(shifted(machine.http_address, each) for each in range(1, count + 1))
@@ -140,7 +140,7 @@ def formation_settings(machine: NodeConfig, number: int, count: int) -> dict[str
 
 
 def shared_reserve_bytes(machine: NodeConfig, count: int) -> int:
-    """All processes watch the free space of one device, so each has the whole reserve.
+    """The disk reserve of each process. It is not divided, because all watch the free space of the same device.
 
     The default covers what is written between two checks, so it grows with the number of writers.
     """

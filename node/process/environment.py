@@ -44,7 +44,7 @@ IDENTIFY_S_MAX = 2.0
 
 
 def learned_addresses(config: NodeConfig, exchange: HttpGossipTransport) -> LearnedAddresses:
-    """Nodes of every release say who they are when they are asked for their formation state."""
+    """Build `LearnedAddresses`. It identifies a node by its formation state, which every release serves."""
 
     async def identify(address: str) -> str | None:
         try:
@@ -137,7 +137,7 @@ def request_error_log(write: EventLog) -> ErrorHandler:
 def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
     """The settings of the node.
 
-    A node without seeds on a loopback address creates a cluster of its own. A node whose folder belonged to a
+    A node without seeds on a loopback address creates a cluster of its own. A node whose directory belonged to a
     decommissioned node never creates a cluster.
     """
     host, _ = parse_address(config.http_address)

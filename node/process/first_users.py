@@ -25,7 +25,7 @@ CHANGE_S_MAX = 5.0
 
 
 def read_first_users(folder: Path) -> ChangeAccessRequest:
-    """For each file a user and a role with the right that it is named after. Raises StartupError."""
+    """The change that creates, for each token file, a user with the permission of that name. Raises StartupError."""
     try:
         files = sorted(path for path in folder.iterdir() if not path.name.startswith("."))  # as the kubelet's own are
         tokens = {path.name: read_plain_utf8(path, FILE_BYTES_MAX).strip() for path in files}
@@ -48,7 +48,7 @@ def read_first_users(folder: Path) -> ChangeAccessRequest:
 
 
 async def create_first_users(node: RunningNode, users: ChangeAccessRequest, clock: Clock, warn: EventLog) -> None:
-    """Return when the cluster has users.
+    """Try to create the users until the cluster has some.
 
     The change has an author without a token. So it is refused if there are users that this node does not know yet, and
     never brings back a token that has been revoked.

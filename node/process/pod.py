@@ -92,12 +92,12 @@ def start_pod_upkeep(node: RunningNode, folder: DataFolder, config: NodeConfig, 
 
 
 def reason_to_keep(node: RunningNode) -> str:
-    """Why the old engine may have the last copy of a group. A node catches up without groups that have no majority."""
+    """Why the old engine may still hold a group's last copy. Catching up alone ignores groups without a majority."""
     return node.reason_not_caught_up() or ("replicas are moving" if node.topology_store.topology.moving else "")
 
 
 async def delete_old_engine(folder: DataFolder, waiting_for: Callable[[], str], clock: Clock, warn: EventLog) -> None:
-    """Nobody looks into the volume of a pod, where the data of the node that has left would take the new one's room."""
+    """Delete the data of a node that has left, once `waiting_for` is empty. Nobody else cleans up a pod's volume."""
     while waiting_for():
         await clock.sleep(CHECK_INTERVAL_S)
     try:
@@ -120,7 +120,7 @@ class MissingPods:
         self._problem = ""
 
     async def check(self, topology: Topology, is_alive: Callable[[str], bool]) -> None:
-        """Asks the API server only while members are down."""
+        """Scale up if members lack pods. The API server is asked only while members are down."""
         others = [node for node in topology.nodes if node.state is not NodeState.REMOVED and node.name != self._pod]
         self._misses = {node.id: self._misses.get(node.id, 0) + 1 for node in others if not is_alive(node.id)}
         down = {node_id for node_id, misses in self._misses.items() if misses >= MISSING_CHECKS_MIN}

@@ -43,7 +43,7 @@ STARTUP_ERRORS = (
     EngineUnavailable,
     EngineFailed,
 )
-"""Their messages say enough for the operator."""
+"""The errors of a start that need no traceback, because their messages say enough for the operator."""
 
 
 class StartupError(Exception):
@@ -52,7 +52,7 @@ class StartupError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class OpenedFolder:
-    """The data folder of the process, with the node's identity and engine. `sequenced` is below the row cache."""
+    """The open data directory, with the node's identity and engine. `sequenced` is the engine below the row cache."""
 
     folder: DataFolder
     identity: Identity
@@ -93,7 +93,7 @@ def secret_file(config: NodeConfig) -> Path:
 
 
 def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
-    """The secrets of the cluster. A node that starts a cluster of its own creates one in its data folder.
+    """The secrets of the cluster. A node that starts a cluster of its own creates one in its data directory.
 
     Raises ClusterSecretError.
     """
@@ -137,9 +137,9 @@ def open_storage(
 def start_generation(
     folder: DataFolder, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
 ) -> Identity:
-    """Increase the generation of the folder's node, at least to `above_generation` + 1, and store it.
+    """Increase the generation of the directory's node, at least to `above_generation` + 1, and store it.
 
-    If the node has left its cluster, the folder gets a new node instead. A new node without a name has that of its
+    If the node has left its cluster, the directory gets a new node instead. An unnamed new node is named after its
     certificate. Raises FolderError, and CertificateError if the certificate is for another node.
     """
     stored = folder.identity()
@@ -154,9 +154,9 @@ def start_generation(
 
 
 def complete_adoption(folder: DataFolder, engine: Engine) -> Identity | None:
-    """Store the cluster in the folder's identity, in case a crash happened after it was stored in the engine.
+    """Store the cluster in the directory's identity, in case a crash happened after it was stored in the engine.
 
-    Returns the folder's identity, which also changes if the engine was lost too early. Raises FolderError if the
+    Returns the directory's identity, which also changes if the engine was lost too early. Raises FolderError if the
     identity belongs to another cluster.
     """
     topology = stored_topology(engine, TOPOLOGY_KEY)

@@ -42,11 +42,11 @@ STABLE_S = 60.0
 
 SILENT_CHECKS_MAX = 60
 CHECK_INTERVAL_S = 1.0
-"""A process that has missed so many checks hangs, and is killed. That is the patience of the chart's liveness probe.
+"""A process that misses SILENT_CHECKS_MAX checks is killed as hung, like a pod by the chart's liveness probe.
 Checks are counted instead of seconds, because the whole machine may have been paused."""
 
 SILENT_CHECKS_CAUGHT_UP_MAX = 2
-"""After more, the last report of a process no longer counts."""
+"""After more missed checks, the last report of a process no longer counts."""
 
 STARTS_TO_LEAVE_MAX = 3
 """How often a process that is down at a SIGTERM is started, so that it leaves the cluster with the others."""
@@ -74,7 +74,7 @@ async def run_machine(config: NodeConfig, given: tuple[str, ...]) -> int:
 
 
 def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
-    """Find once what would stop each process again and again. Returns the settings with a name.
+    """Check once for errors that would crash every process at each start. Returns the settings with a name.
 
     Raises StartupError, DivisionRefused and STARTUP_ERRORS.
     """
@@ -108,7 +108,7 @@ class Child:
     number: int
     link: asyncio.StreamWriter | None = None
     report: Report | None = None
-    """The last one of the running process."""
+    """The last report of the running process."""
     silent_checks: int = 0
     has_started: bool = False
     """Whether its node has ever run."""
@@ -129,7 +129,7 @@ class MachineSupervisor:
         self._told_first: str | None = None
 
     async def run(self) -> int:
-        """Returns the exit code: 1 if a process has ended with a failure, else 0."""
+        """Supervise until all processes have ended. Returns the exit code: 1 if one of them failed, else 0."""
         install_signal_handlers(self._signals)
         self._log.info("processes_starting", processes=len(self._children), name=self._machine.name)
         async with asyncio.TaskGroup() as tasks:
@@ -199,7 +199,7 @@ class MachineSupervisor:
         await self._wait_until(self._is_certificate_accepted)
 
     def _is_certificate_accepted(self) -> bool:
-        """Nodes of earlier releases would admit a further process, but refuse the certificate that it shares."""
+        """Whether the cluster accepts the shared certificate of further processes. Earlier releases refuse it."""
         if self._machine.tls_cert_file is None:
             return True
         identities = [each for each in map(self._identity, self._children) if each and each.cluster_id]
@@ -208,7 +208,7 @@ class MachineSupervisor:
         return bool(self._machine.bootstrap_expect) or not self._machine.seeds  # the founders wait for all processes
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
-        """Also returns when the supervisor stops."""
+        """Poll until the condition holds, or the supervisor stops."""
         while not condition() and not self._is_stopping:  # noqa: ASYNC110 - the conditions include files
             await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -266,7 +266,7 @@ class MachineSupervisor:
                 self._tell_first()
 
     async def _kill_if_silent(self, child: Child, process: asyncio.subprocess.Process) -> None:
-        """A drain sends no reports. A start has no limit, because it may verify the whole engine."""
+        """Kill a silent process, allowing for a drain. A start has no limit: it may verify the engine."""
         child.silent_checks = 0
         while child.silent_checks < SILENT_CHECKS_MAX + self._machine.drain_timeout_s / CHECK_INTERVAL_S:
             await asyncio.sleep(CHECK_INTERVAL_S)
@@ -310,7 +310,7 @@ def reason_not_caught_up(child: Child) -> str:
 
 
 def send(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
-    """`Process.send_signal` may reap the process, and asyncio would then report a wrong exit code."""
+    """Signal a process. `Process.send_signal` may reap it, and asyncio would then report a wrong exit code."""
     if process.returncode is None:
         with suppress(ProcessLookupError):
             os.kill(process.pid, number)

@@ -1,4 +1,4 @@
-"""What a supervisor and its processes tell each other, and the end of the link that a process has.
+"""The protocol between the supervisor of `serve --processes` and its processes, and the process's side of it.
 
 The link is a socket on the stdin of the process, with one JSON document on each line. The supervisor sends an
 `Assignment`, and then, whenever it changes, why the other processes have not caught up. The process sends `Report`s.
@@ -29,7 +29,7 @@ REPORT_INTERVAL_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """`machine` is a NodeConfig as JSON, so a process that restarts does not read a file that was edited meanwhile."""
+    """The settings of a process. `machine` is a NodeConfig as JSON, so a restart does not read an edited file."""
 
     machine: str
     given: tuple[str, ...]
@@ -38,7 +38,7 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """Proves that the event loop of a process runs. `waiting_for` is why its node has not caught up, or empty."""
+    """The heartbeat of a process's event loop. `waiting_for` is why its node has not caught up, or empty."""
 
     waiting_for: str
     zone: str
@@ -67,7 +67,7 @@ class SupervisorLink:
         die()
 
     async def report(self, node: RunningNode, clock: Clock) -> None:
-        """Run until cancelled."""
+        """Send reports to the supervisor until cancelled."""
         with socket.socket(fileno=os.dup(STDIN)) as link:
             while True:
                 line = encode_line(Report(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone))
@@ -77,6 +77,6 @@ class SupervisorLink:
 
 
 def die() -> NoReturn:
-    """A drain would keep the ports and the folder from the supervisor that is started in place of the killed one."""
+    """Kill this process without a drain, which would keep the ports and the directory from the next supervisor."""
     os.kill(os.getpid(), signal.SIGKILL)
     raise AssertionError("SIGKILL can't be caught")

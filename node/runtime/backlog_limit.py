@@ -7,15 +7,15 @@ A burst, or one stall of a disk, causes no limit. See docs/internals/network.md.
 from math import inf
 
 WAIT_S_MAX = 0.75
-"""Well above the delay that gateways aim at, whose refusals are cheaper."""
+"""Work that waits longer is *slow*. This is well above the delay that gateways aim at, whose refusals are cheaper."""
 
 STANDING_S = 0.2
 LIMITED_S = 2.0
-"""The limit begins when all work has been slow for the first time, and ends when none has been for the second."""
+"""The limit begins when all work has been slow for STANDING_S, and ends when none has been for LIMITED_S."""
 
 
 class BacklogLimit:
-    """New work is refused before `until` if the backlog has reached `limit`, which is never below `lowest`."""
+    """The limit of one backlog. Until the time `until`, work is refused at `limit`, which is at least `lowest`."""
 
     def __init__(self, lowest: int) -> None:
         self.limit = float(lowest)
@@ -25,7 +25,7 @@ class BacklogLimit:
         self._slow_at = -inf
 
     def record(self, backlog: int, waited_s: float, now: float) -> None:
-        """Work is done that found this backlog, itself included, when it arrived."""
+        """Record finished work. `backlog` is the backlog at its arrival, including itself."""
         if waited_s <= WAIT_S_MAX:
             self._slow_since = inf
             if now < self.until and waited_s:

@@ -1,6 +1,6 @@
 """Coalesces operations: a batch starts when no further operations arrive, so that they share its cost.
 
-A frame or a write cycle costs about the same for one operation as for ten. The next operations are often already on
+A frame or a group commit costs about the same for one operation as for ten. The next ones are often already on
 their way: in sockets that have been read, or in callbacks that are due. A few iterations of the event loop collect
 them, and take microseconds if there are none. A timer would delay a single operation by a millisecond.
 """

@@ -8,7 +8,7 @@ from ...api._internal.host.system import now_s
 
 
 def wall_clock_ms() -> int:
-    """Only for what outlasts a process: the expiry of tokens and sessions, and the reported age of a scrub."""
+    """Unix time, only for what outlasts a process: the expiry of tokens and sessions, and the age of a scrub."""
     return time.time_ns() // 1_000_000
 
 

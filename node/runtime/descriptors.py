@@ -20,7 +20,7 @@ from .clock import Clock
 from .events import EventLog
 
 RESERVED_SHARE = 8
-"""The reserve is this part of the hard limit."""
+"""The reserve is the hard limit divided by this."""
 
 USED_RATIO_MAX = 0.75
 """If more of the soft limit is used, connections are closed until `USED_RATIO_WANTED` of it is used."""
@@ -52,14 +52,14 @@ def limit_descriptors() -> None:
 
 
 def ensure_descriptors() -> None:
-    """Call it before opening files that the node can't do without. Uses the reserve if necessary."""
+    """Unlock the reserve if few descriptors are free. Call it before opening files that the node can't do without."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard and used_descriptors(soft) + FREE_MIN > soft:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def used_descriptors(limit: int) -> int:
-    """At least this many descriptors are in use: a new one gets the lowest free number."""
+    """A cheap lower bound of the descriptors in use: a new one gets the lowest free number."""
     try:
         lowest_free = os.open(os.devnull, os.O_RDONLY)
     except OSError:
@@ -69,7 +69,7 @@ def used_descriptors(limit: int) -> int:
 
 
 def counted_descriptors() -> int:
-    """The exact number, which is the size of the folder from Linux 6.2 on. Only for systems with /proc."""
+    """The exact number of descriptors in use. It needs /proc, where it is the directory's size from Linux 6.2 on."""
     return Path("/proc/self/fd").stat().st_size or len(open_descriptors())
 
 

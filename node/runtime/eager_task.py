@@ -1,7 +1,7 @@
 """A task whose first step runs at once, so that a request which never waits costs no iteration of the event loop.
 
-asyncio has such tasks from Python 3.12 on. That for Python 3.11, whose asyncio no longer changes, uses what the page
-"Extending asyncio" of its manual offers, so `asyncio.timeout` and `TaskGroup` work in it.
+asyncio has such tasks from 3.12 on. The version for 3.11, whose asyncio no longer changes, uses the hooks on the
+manual's page "Extending asyncio", so `asyncio.timeout` and `TaskGroup` work in it.
 """
 
 import asyncio
@@ -76,7 +76,7 @@ class OwnEagerTask:
 
 
 def raise_failure(task: asyncio.Task[None]) -> None:
-    """As the callback of a task that has ended, it takes an exception to the handler of the loop."""
+    """Re-raise the exception of a finished task. As a done callback, this passes it to the loop's handler."""
     if not task.cancelled():
         task.result()
 

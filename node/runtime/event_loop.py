@@ -43,7 +43,7 @@ class LoopTurns:
         self._ends_at = 0.0
 
     async def wait(self, give_way_s_max: float) -> None:
-        """Returns at once during the task's turn. The next turn first gives way for at least one iteration."""
+        """Wait for the current task's turn. A new turn first gives way for at least one iteration."""
         now = self._loop.time
         task_id = id(asyncio.current_task())
         if task_id == self._task_id and now() < self._ends_at:
@@ -74,7 +74,7 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
 
     @property
     def has_ready_callbacks(self) -> bool:
-        """Besides the one that is running. If asyncio no longer tells, long reads give way for one iteration."""
+        """Whether other callbacks are ready. If asyncio stops exposing that, long reads give way for one iteration."""
         return bool(getattr(self, "_ready", False))
 
 

@@ -9,7 +9,7 @@ BOUNDS_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.
 
 
 class Histogram:
-    """`counts` has the durations up to each of `BOUNDS_S` and above the one before, and at its end the longer ones."""
+    """Durations in buckets. `counts` has one count for each of `BOUNDS_S`, and a last one for longer durations."""
 
     __slots__ = ("counts", "sum_s")
 

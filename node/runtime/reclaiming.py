@@ -31,10 +31,10 @@ M_MMAP_THRESHOLD = -3
 M_ARENA_MAX = -8
 """From glibc's malloc.h."""
 ARENAS = 2
-"""By default each thread has its own, up to eight for each core, and each keeps the memory of its peak."""
+"""The number of malloc arenas. By default each thread has one, up to eight per core, and each keeps its peak."""
 
 HEAP_BLOCK_BYTES_MAX = 8 * MIB
-"""Above the largest message. A larger block gets pages of its own, which return to the system when it is freed."""
+"""The largest block on the heap, above the largest message. Larger ones are mapped, and returned when freed."""
 
 
 def glibc() -> ctypes.CDLL | None:
@@ -42,7 +42,7 @@ def glibc() -> ctypes.CDLL | None:
 
 
 def limit_arenas() -> None:
-    """Call it before threads start. The operator's MALLOC_ARENA_MAX wins."""
+    """Limit glibc's malloc arenas, unless the operator has set MALLOC_ARENA_MAX. Call it before threads start."""
     if "MALLOC_ARENA_MAX" not in os.environ and (library := glibc()):
         library.mallopt(M_ARENA_MAX, ARENAS)
 
@@ -66,7 +66,7 @@ def reclaim() -> None:
 
 
 async def reclaim_memory(budget_bytes: int, clock: Clock, measure: Callable[[], int | None] = resident_bytes) -> None:
-    """Run until cancelled. Returns at once if the system does not tell the size of the process."""
+    """Watch the process's size and reclaim memory, until cancelled. Returns at once if the size is unavailable."""
     lowest = 0
     while (resident := measure()) is not None:
         lowest, room_s = min(lowest, resident), (budget_bytes * START_RATIO - resident) / GROWTH_BYTES_PER_S_MAX

@@ -1,11 +1,11 @@
-"""A semaphore on which no user's backlog keeps the others waiting, although one user alone can hold all slots."""
+"""A fair semaphore: one user alone can hold all slots, but its backlog does not keep other users waiting."""
 
 import asyncio
 from collections import Counter
 
 
 class SharedSlots:
-    """Each user has at most `count` places in the common queue. Its other waiters queue for these places."""
+    """`count` slots. Each user has at most `count` places in the common queue, for which its other waiters queue."""
 
     def __init__(self, count: int) -> None:
         self._count = count

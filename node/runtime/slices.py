@@ -21,19 +21,19 @@ from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, Result, Slice
 from .event_loop import next_slice
 
 SLICE_S_MAX = 0.005
-"""Raising it lets work that is counted too low delay other requests for longer. Lowering it causes more pauses."""
+"""The time limit of a slice. Higher: undercounted work delays other requests for longer. Lower: more pauses."""
 
 COMMANDS_S_MAX = 0.02
-"""For checking, preparing and applying. Ordinary commands use up the work first, so that their batches stay large."""
+"""The limit to check, prepare and apply commands. Ordinary ones use up the work first, so batches stay large."""
 
 ITEM_WORK = 256
-"""Of a little Python for one item, such as a record of a page or a result of a batch."""
+"""The work of a little Python for one item, such as a record of a page or a result of a batch."""
 
 Item = TypeVar("Item")
 
 
 class Slice:
-    """What may still be done before the next pause. By default it has WORK_PER_SLICE, and the running loop's clock."""
+    """The budget of work and time until the next pause. The defaults are WORK_PER_SLICE and the loop's clock."""
 
     __slots__ = ("_now", "_seconds", "_seconds_max", "_timed_at", "_work", "_work_max", "is_over")
 

@@ -17,8 +17,10 @@ ErrorHandler: TypeAlias = Callable[[str, BaseException], None]
 
 
 class Supervisor:
-    """Owns tasks. Reports the first failure, and only that, to `on_failure`, and unexpected errors of requests to
-    `on_request_error`. Without that, these are failures, too."""
+    """Owns tasks, and reports only the first failure to `on_failure`.
+
+    Unexpected errors of requests go to `on_request_error`. Without that handler, they count as failures.
+    """
 
     def __init__(self, on_failure: ErrorHandler, on_request_error: ErrorHandler | None = None) -> None:
         self._on_failure = on_failure
@@ -81,7 +83,7 @@ class Supervisor:
 
 
 class UnexpectedErrorReporter:
-    """A context without state, so that one instance serves any number of concurrent calls."""
+    """The context of `Supervisor.report_unexpected`. It has no state, so concurrent calls can share it."""
 
     def __init__(self, *, supervisor: Supervisor, name: str, expected: tuple[type[BaseException], ...]) -> None:
         self._supervisor = supervisor

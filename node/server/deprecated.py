@@ -3,7 +3,7 @@
 See docs/reference/deprecated.md.
 
 A renamed field keeps its number, which is all that compiled stubs send. Its old name is a second field, for callers
-that go by names: grpcurl, and programs whose stubs are generated again.
+that go by names: grpcurl, and applications whose stubs are generated again.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
@@ -88,7 +88,7 @@ def status(handler: Unary[Asked, cluster_pb2.StatusResponse]) -> Unary[Asked, cl
 
 
 def change(handler: Change) -> Change:
-    """The old fields go no further than this node, because the leader may run a release that lacks them."""
+    """Wrap the handler of Change to translate old fields here, because the leader's release may lack them."""
 
     async def handle(
         request: cluster_pb2.ChangeRequest, deadline: float, author: Author | None

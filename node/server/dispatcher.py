@@ -1,7 +1,10 @@
-"""The way of a client's request through a node, whichever front has received it. See docs/reference/errors.md.
+"""Takes each client request from an interface (gRPC, direct, REST or console) to its handler in methods.py.
 
-A front makes a `Caller`, and has it admitted before it receives the request. Then it passes the request to `call`,
-`stream` or `watch`, which apply the limits, the rights, the deadline, the audit log and the metrics.
+The interface makes a `Caller` and calls `admit` before it receives the request. Then it passes the request to `call`,
+`stream` or `watch`, which apply the limits, permissions, deadline, audit log and metrics. Start with `Dispatcher.call`.
+
+A *lane* is the admission queue for one kind of request (admission/admission.py). A *stock client* is a gRPC client
+other than Ringhold's own, and may not fail over. docs/reference/errors.md lists the errors.
 """
 
 import asyncio
@@ -54,11 +57,11 @@ START_WAIT_RATIO = 0.8
 the request itself, or for a retry at another node."""
 
 Release: TypeAlias = Callable[..., None]
-"""Gives back a part of the limits. It ignores its arguments."""
+"""Releases what `Dispatcher.hold` has counted. It ignores its arguments."""
 
 
 class Lifecycle(Protocol):
-    """What lets a node serve stock clients while `check_ready` refuses all others, which try another node."""
+    """The node's start and stop, during which stock clients are served while `check_ready` refuses all others."""
 
     @property
     def startup_ended(self) -> asyncio.Event:
@@ -126,13 +129,13 @@ class Dispatcher:
             self.counters.in_flight -= 1
 
     def _serves_while_stopping(self, method: Method, caller: Caller) -> bool:
-        """A stock client gets GOAWAY instead of a refusal, so the node answers what was sent before that arrived."""
+        """Whether a stopping node still serves this call. A stock client gets GOAWAY instead of a refusal."""
         if method.kind in {"stream", "watch"}:  # it would end at once, and too late for the client's retry policy
             return False
         return self._lifecycle is not None and self._lifecycle.is_finishing_requests and caller.is_stock_client
 
     def admit(self, method: Method, caller: Caller) -> None:
-        """Identify a caller. Raises RingholdError, for the front to count, if every request of it would be refused."""
+        """Identify a caller. Raises RingholdError, for the interface to count, if all its requests would be refused."""
         try:
             self._check_ready()
         except Unavailable:
@@ -148,9 +151,9 @@ class Dispatcher:
         self._access.identify(method, caller)
 
     def check_unreceived(self, method: Method, caller: Caller, timeout_s: float | None) -> None:
-        """Raises RingholdError, for the front to count, if the lane has no room for the request of an admitted caller.
+        """Refuse a request before receiving it if its lane is full. The interface counts the RingholdError.
 
-        A front calls this if receiving the request would cost much of what its refusal does (P13).
+        This is for interfaces where receiving a request is much of the cost of refusing it (P13).
         """
         assert method.lane is not None, "only a method with a lane waits"
         try:
@@ -168,9 +171,9 @@ class Dispatcher:
     async def call(  # noqa: C901, PLR0912, PLR0915 - all steps in their order; a further coroutine would cost each request
         self, method: Method, request: bytes | Message, caller: Caller, timeout_s: float | None
     ) -> Any:
-        """The response to the request of an admitted caller. It is encoded if the request is.
+        """Run an admitted caller's request, and return the response. A request in bytes gets a response in bytes.
 
-        The front must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
+        The interface must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
         """
         counters, unread, sharer, lane = self.counters, self.counters.unread_answers, "", None
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
@@ -241,7 +244,7 @@ class Dispatcher:
         return response
 
     def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
-        """Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients."""
+        """The handler, adapted for an earlier client. Those use only gRPC or direct connections, which pass bytes."""
         assert method.for_unnamed is not None
         handler: Handler = self.handlers[method]
         if not isinstance(request, bytes):
@@ -253,7 +256,7 @@ class Dispatcher:
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]
     ) -> None:
-        """Pass each response for an admitted caller to `write`. The front cancels this if the client goes."""
+        """Pass each response for an admitted caller to `write`. The interface cancels this if the client goes."""
         self.counters.in_flight += 1
         try:
             self._check_ready()
@@ -272,7 +275,7 @@ class Dispatcher:
 
     @contextmanager
     def watch(self, method: Method, caller: Caller) -> Iterator[WatchCall]:
-        """A stream of watches for an admitted caller, for the front to run."""
+        """A stream of watches for an admitted caller, for the interface to run."""
 
         def parse(request: bytes | Message) -> Any:
             if (size := size_of(request)) > SMALL_REQUEST_BYTES_MAX:  # not for a user who was deleted meanwhile
@@ -328,7 +331,7 @@ class Dispatcher:
         return self.hold(size, caller)
 
     def count_error(self, method: Method, error: Exception) -> RingholdError:
-        """The error for the client. One that no handler expects is a bug, and must not stop the node (P11)."""
+        """Count an error, and return it for the client. An unexpected one, a bug, must not stop the node (P11)."""
         if not isinstance(error, RingholdError):
             self._supervisor.report_request_error(method.name, error)
             error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
@@ -345,7 +348,7 @@ class Dispatcher:
         return await handler(request, deadline, caller.permissions)
 
     async def _may_have_entries(self, name: str, deadline: float, user: Permissions) -> bool:
-        """Asks the handler of GetByIndex directly, so that no limit of a client applies."""
+        """Whether the user may find entries in an index. It calls the handler directly, so no client limit applies."""
         query = kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, allow_partial=True)
         page = await self.handlers[METHODS[f"{KV}/GetByIndex"]](query, deadline, user)
         # A partition without a leader must not fail the writes to the others.
@@ -363,7 +366,7 @@ class Dispatcher:
         return allowed_s - (margin_s if margin_s < RESPONSE_MARGIN_S else RESPONSE_MARGIN_S)  # noqa: FURB136
 
     def _take_share(self, method: Method, caller: Caller) -> str:
-        """Count a request that is in flight for its caller, whose name this returns. Raises Overloaded."""
+        """Count a request against its caller's fair share, and return the caller's name. Raises Overloaded."""
         share, in_flight = self._share, self.counters.in_flight
         if in_flight > share.hard_max:
             raise overloaded(share.hard_max)

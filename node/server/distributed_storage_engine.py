@@ -1,4 +1,7 @@
-"""Serves the gRPC API of the Go predecessor, by translating it to ringhold.v1.KV."""
+"""The simple interface, api.DistributedStorageEngine: Get, Set, Delete and GetByIndex.
+
+Each method translates its request to that of ringhold.v1.KV, and calls the gateway.
+"""
 
 from ...api._internal.wire.merge import VALUE_END
 from ...api._internal.wire.stored_rows import STORED_FORMAT
@@ -10,11 +13,11 @@ from ..gateway.gateway import Gateway
 
 PAGE_ITEMS = 1_000
 ANSWER_BYTES_MAX = 3 * 1024 * 1024
-"""The size of all keys in an answer of `SimpleService.get_by_index`."""
+"""The limit for the total size of the keys in an answer of `SimpleService.get_by_index`."""
 
 
 class SimpleService:
-    """api.DistributedStorageEngine. A record has at most one index entry."""
+    """Implements api.DistributedStorageEngine, whose Set writes at most one index entry."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway

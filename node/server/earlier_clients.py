@@ -1,6 +1,7 @@
-"""Serves Ringhold's earlier clients in their own terms. One that names no release is treated as 0.3.0.
+"""Wraps handlers for the clients of earlier releases. A client that names no release is treated as 0.3.0.
 
-Such a client fails at what it does not know, or misreads it. See docs/reference/grpc.md, "Releases of clients".
+Such a client fails at features that it does not know, or misreads them. Each wrapper gets the normal handler and its
+arguments. See docs/reference/grpc.md, "Releases of clients".
 """
 
 from typing import Any
@@ -15,11 +16,11 @@ RULES_MAX = LATEST_RULES
 """The last rules of indexes that 0.3.0 knows."""
 
 SIGNS_OF_LATER_NOTATION = ("~", "$size", "$type")
-"""A definition without any of these needs no parsing, which each point would repeat for up to a thousand indexes."""
+"""A definition without any of these needs no parsing, which each restore point would repeat for every index."""
 
 
 async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments: object) -> Any:
-    """A collection of 0.3.0 does not say how to read the fields of an order, so a sort would misplace its defaults.
+    """Forbid sorting for a collection of 0.3.0. It does not say how to read the fields, so defaults would be misplaced.
 
     Only Ringhold's own clients send a `stored_format`. They get INDEX_NEEDED, as from their own nodes.
     """
@@ -29,14 +30,14 @@ async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments:
 
 
 async def declare(handler: Handler, *arguments: object) -> Any:
-    """CreateIndex and RebuildIndex. The client gets no index that its own backup commands would refuse."""
+    """Create or rebuild an index only with rules that the client's own backup commands accept."""
     response = await handler(*arguments, rules_max=RULES_MAX)
     _show_known_rules(response.index)
     return response
 
 
 async def declare_without_signs(handler: Handler, *arguments: object) -> Any:
-    """To a client of 0.4.0, "-x" is the name of a field."""
+    """Declare an index without descending fields: to a client of 0.4.0, "-x" is the name of a field."""
     return await handler(*arguments, rules_max=POSITION_RULES)
 
 
@@ -48,7 +49,7 @@ async def list_definitions(handler: Handler, *arguments: object) -> Any:
 
 
 def _show_known_rules(index: indexes_pb2.DeclaredIndex) -> None:
-    """The later rules only concern positions in arrays and descending fields. A model of 0.3.0 has neither."""
+    """Report at most RULES_MAX. Later rules only add array positions and descending fields, which 0.3.0 lacks."""
     index.definition.rules = min(index.definition.rules, RULES_MAX)
     if index.HasField("successor"):
         _show_known_rules(index.successor)
@@ -66,10 +67,10 @@ async def take_point(handler: Handler, *arguments: object) -> Any:
 
 
 def _refusal_of(instant: backups_pb2.BeginInstantResponse) -> RingholdError | None:
-    """A backup without an index, or with other rules, would succeed, and lose a constraint when it is restored.
+    """The error for a backup with an index that 0.3.0 can't represent, whose restore would lose a constraint.
 
-    No encoding helps. Version 0.3.0 stores only definitions that it can parse, and its restore declares each of them
-    as it stands, also in nodes of 0.3.0, which would take the encoding for the index.
+    No encoding helps. Version 0.3.0 stores only definitions that it can parse, and its restore declares each of them as
+    it stands, also in nodes of 0.3.0, which would take the encoding for the index.
     """
     for index in instant.definitions:
         if _is_later(index):
@@ -93,17 +94,17 @@ async def restore_records(handler: Handler, *arguments: object) -> Any:
 
 
 async def prepare_restore(handler: Handler, request: backups_pb2.PrepareRestoreRequest, *arguments: object) -> Any:
-    """A rebuild since the plan changes nothing that the client is shown, so the nodes check again before it deletes.
+    """Check the index rules again before a restore deletes records, because the client can't see a recent rebuild.
 
-    It then sends the revision 0. It sends those of its backup after the deletion, when a refusal would leave nothing.
+    That request has only revision 0. The backup's revisions come after the deletion, when it is too late to refuse.
     """
     return await handler(request, *arguments, check_indexes=None if any(request.revisions) else _check_rules_are_known)
 
 
 def _check_rules_are_known(catalog: Catalog) -> None:
-    """A restore derives the entries of its records beforehand, but by the rules that it was shown.
+    """Refuse a restore if an index has later rules, because the client checks records by the rules that it was shown.
 
-    So it would miss that an index rejects a record, and `--overwrite` would have deleted the present ones by then.
+    It would miss that an index rejects a record, and `--overwrite` would have deleted the present ones by then.
     """
     for entry in catalog.entries:
         if entry.rules > RULES_MAX and not (entry.is_dropped or entry.has_failed):

@@ -43,7 +43,7 @@ CHALLENGE = {"WWW-Authenticate": "Bearer"}
 
 @dataclass(frozen=True, slots=True)
 class ClusterChecks:
-    """By which other nodes are recognised: the name and id of the cluster, its secrets and, with TLS, certificates."""
+    """What authenticates other nodes: the name and id of the cluster, its secrets and, with TLS, certificates."""
 
     guard: ClusterGuard
     secrets: ClusterSecrets

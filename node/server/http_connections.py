@@ -86,7 +86,7 @@ class HttpConnection(web.RequestHandler):
         super().connection_made(transport)
 
     def begin_requests(self, path: str) -> None:
-        """A request has arrived. From now on each answer waits until it has left. Raft's WebSocket keeps its buffer."""
+        """Handle the first request. From now on each response waits until it is sent, except on Raft's WebSocket."""
         self._abort_after(None)
         if self._socket is not None and path != RAFT_PATH:
             self.has_requests = True
@@ -102,7 +102,7 @@ class HttpConnection(web.RequestHandler):
             self._has_own_limit = lambda: True
 
     def end_request(self, request: web.BaseRequest, path: str) -> None:
-        """Its handler has ended, so its bytes count no longer."""
+        """Stop counting the bytes of a request whose handler has ended."""
         size = len(request.raw_path) + sum([len(name) + len(value) for name, value in request.raw_headers])
         if not is_rest(path):
             self._has_own_limit = lambda: False
@@ -159,7 +159,7 @@ class HttpConnection(web.RequestHandler):
 class UndecidedConnection(asyncio.Protocol):
     """Becomes a direct connection if it begins with the preamble, and otherwise one for HTTP.
 
-    Until then its transport is in `undecided`, because neither aiohttp nor the direct front would close it.
+    Until then its transport is in `undecided`, because neither aiohttp nor the direct server would close it.
     """
 
     _transport: asyncio.Transport
@@ -255,6 +255,6 @@ async def serving_http(
 
 
 async def stop_accepting(listener: socket.socket) -> None:
-    """asyncio creates a transport one iteration after `accept`, and prints a traceback if the server has closed."""
+    """Stop accepting, and let asyncio create the last transports. After the close, that would print a traceback."""
     asyncio.get_running_loop().remove_reader(listener)
     await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""Binds the sockets of the servers before the data folder is opened, so that an address in use is reported first."""
+"""Binds the sockets of the servers before the data directory is opened, so that an address in use is reported first."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""The table of all methods for clients. A method that is not in it can't be served, at any front.
+"""The table of all methods for clients. A method that is not in it can't be served at any interface.
 
 server/dispatcher.py does for each request what its row says. A test compares the table with the .proto files.
 """
@@ -83,7 +83,7 @@ class Backends:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Method(AccessPolicy):
-    """One row. `handler` finds what serves the method, and `kind` says what that is:
+    """One method of the API. `handler` picks its handler from the `Backends`, and `kind` says how that is called:
 
     * unary: `await handler(request, deadline)`. With `takes_user` it also gets the `Permissions`, if there are users.
     * change: `await handler(request, deadline, author)`. The audit log gets the request and its outcome.
@@ -98,17 +98,17 @@ class Method(AccessPolicy):
     takes_user: bool = False
     """The outcome of a request is stored for its user, or the response depends on the user."""
     batch_field: str = ""
-    """The field of an `Operation` that has this request in a batch or a transaction, where it needs the same right."""
+    """The field of an `Operation` that has this request in a batch or a transaction, with the same permission."""
     lane: Literal["writes", "batches", "queries"] | None = None
-    """Without one a request never waits: a Get costs little more than its refusal, and operators must get through."""
+    """The admission queue. None never waits: a Get costs little more than its refusal, and operators must get in."""
     is_for_operators: bool = False
-    """A request may use a part of the reserve even if its caller has used up the limit."""
+    """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
     """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
     for_unnamed: Callable[..., Any] | None = None
     """Serves a client that names no release, in the terms of 0.3.0. It gets the handler, and then its arguments."""
     for_0_4: Callable[..., Any] | None = None
-    """The same for a client of 0.4.0. It requires `for_unnamed`."""
+    """Like `for_unnamed`, but for a client of 0.4.0. It requires `for_unnamed`."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
@@ -119,7 +119,7 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     if user is None:
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
-    if user.allows(Right.ADMIN):  # it includes these rights, which clients of release 8549a2d can't read
+    if user.allows(Right.ADMIN):  # it includes these permissions, which clients of release 8549a2d can't read
         grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP, Right.QUOTA)]
     return auth_pb2.WhoAmIResponse(
         user=user.user,
@@ -133,12 +133,12 @@ READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
 
 mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
 administration = partial(Method, is_for_operators=True, is_rate_limited=False)
-"""No rate limit applies, because clients need the topology, and administrators must be able to undo a limit."""
+"""A method without a rate limit: clients need the topology, and administrators must be able to undo a limit."""
 
 # fmt: off
 OPERATIONS: Final = (
     Method(f"{KV}/Get", kv_pb2.GetRequest, lambda node: node.gateway.get, check=READS, batch_field="get"),
-    # Its list needs no check here: only `Limits.check_indexes` reads it, up to the limit.
+    # The index entries of a Set need no `check_lists`: only `Limits.check_indexes` reads them, up to the limit.
     mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
              check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
     mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
@@ -146,7 +146,7 @@ OPERATIONS: Final = (
     mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
              check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
     mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate, check=WRITES, batch_field="touch"),
-    # It needs the right to read because its refusals tell about the value. `check_patch` counts its list first.
+    # Patch needs the read permission because its refusals reveal the value. `check_patch` counts its list first.
     mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
              check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch", long_list_reason=Reason.PATCH_INVALID),
 )
@@ -170,7 +170,7 @@ METHODS: Final = {method.name: method for method in (
            check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
            check=needs_for_range(Right.READ), takes_user=True, lane="queries", unwrap=with_plain_match),
-    # It needs the right to read because its tokens contain keys.
+    # DeleteRange needs the read permission because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
              check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match),
     mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
@@ -188,7 +188,7 @@ METHODS: Final = {method.name: method for method in (
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
            check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID, for_unnamed=earlier_clients.query),
-    # Its tokens need no cipher: they have only keys with the prefix.
+    # The tokens of Aggregate need no cipher: they have only keys with the prefix.
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
@@ -199,20 +199,20 @@ METHODS: Final = {method.name: method for method in (
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
              long_list_reason=Reason.PATCH_INVALID),
-    # It waits for commits and for its rivals, so in the narrow lane of queries it would hold those up.
+    # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
     mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
              check_lists=lambda request, _: check_order_length(request.order_by),
              long_list_reason=Reason.PATCH_INVALID),
 
-    # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.
+    # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
            check=rights.check_ticket, takes_user=True, is_rate_limited=False,
            check_lists=check_key_count, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{TURNS}/EndTurn", turns_pb2.EndTurnRequest, lambda node: node.gateway.turns.end,
            check=anybody, takes_user=True, is_rate_limited=False),
 
-    # Every client needs it to find the leader of a key.
+    # Every client needs the topology to find the leader of a key.
     administration(f"{CLUSTER}/Topology", cluster_pb2.TopologyRequest,
                    lambda node: lambda _, deadline: node.status.topology(deadline, node.ip_of, node.gateway.limits),
                    check=anybody, is_diagnostic=True),
@@ -252,7 +252,7 @@ METHODS: Final = {method.name: method for method in (
 
     administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
                    kind="change", check=needs(Right.BACKUP), for_unnamed=earlier_clients.begin_instant),
-    # It has no lane, which would take its pauses for overload. The replicas limit their readers.
+    # ReadInstant has no lane, which would take its pauses for overload. The replicas limit their readers.
     Method(f"{BACKUPS}/ReadInstant", backups_pb2.ReadInstantRequest, lambda node: node.backups.read,
            check=needs(Right.BACKUP)),
     administration(f"{BACKUPS}/KeepInstant", backups_pb2.KeepInstantRequest, lambda node: node.backups.keep,
@@ -275,7 +275,7 @@ METHODS: Final = {method.name: method for method in (
                    kind="change", check=needs(Right.ADMIN)),
     administration(f"{BACKUPS}/AdvanceStandby", backups_pb2.AdvanceStandbyRequest,
                    lambda node: node.backups.advance_standby, check=needs(Right.ADMIN)),
-    # Restoring chooses versions, which no right to write allows.
+    # Restoring chooses versions, which no write permission allows.
     administration(f"{BACKUPS}/PrepareRestore", backups_pb2.PrepareRestoreRequest,
                    lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN),
                    for_unnamed=earlier_clients.prepare_restore),
@@ -283,7 +283,7 @@ METHODS: Final = {method.name: method for method in (
              check=needs(Right.ADMIN), lane="batches", for_unnamed=earlier_clients.restore_records,
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
 
-    # It counts only what the user may read. It has no lane, which would take a long count for overload.
+    # CountUsage counts only what the user may read. It has no lane, which would take a long count for overload.
     Method(f"{USAGE}/CountUsage", usage_pb2.CountUsageRequest, lambda node: node.gateway.usage.count,
            check=rights.check_usage, takes_user=True),
     administration(f"{USAGE}/ChangeQuota", usage_pb2.ChangeQuotaRequest, lambda node: node.quotas.change,

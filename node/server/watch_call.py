@@ -1,4 +1,4 @@
-"""Serves one call of Watch: reads its requests, checks rights before each response, and ends it if it is not read."""
+"""Serves one call of Watch: reads its requests, checks permissions before each response, and ends it if unread."""
 
 import asyncio
 from collections import deque
@@ -17,11 +17,11 @@ WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""
 
 Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
-"""Returns the present rights of the caller; None if there are no users. Raises if a given watch is not allowed."""
+"""Returns the caller's current permissions; None if there are no users. Raises if a given watch is not allowed."""
 
 
 class WatchCall:
-    """`parse` returns a request that is within the limits. `caller` shares the limit of `unread`."""
+    """One stream of watches. `parse` checks a request's limits. Unsent responses count for `caller` in `unread`."""
 
     _write_to_front: Callable[[Any], Awaitable[None]]
     _is_encoded: bool
@@ -41,17 +41,17 @@ class WatchCall:
         self._unread = unread
         self._caller = caller
         self._admitted_with: list[Permissions | None] = []
-        """The rights with which the running watches were checked, unless they have changed: then there are several."""
+        """The permissions with which the running watches were checked. There are several if they have changed."""
         self._writing = asyncio.Lock()
         self._unsent: deque[Callable[[], None]] = deque()
 
     async def run(
         self, requests: AsyncIterator[bytes | WatchRequest], write: Callable[[Any], Awaitable[None]], *, encoded: bool
     ) -> None:
-        """Returns when the client has sent its last request and no watch is left. Raises RingholdError.
+        """Serve until the client has sent its last request and no watch is left. Raises RingholdError.
 
         `write` takes each response, as bytes if `encoded`, and returns when the one before it has left. The last ones
-        count as unread until the front calls `forget_unsent`.
+        count as unread until the interface calls `forget_unsent`.
         """
         self._write_to_front, self._is_encoded = write, encoded
         try:
@@ -63,7 +63,7 @@ class WatchCall:
             raise errors.exceptions[0] from None
 
     async def _receive(self, requests: AsyncIterator[bytes | WatchRequest]) -> None:
-        """No request is read while a refusal waits to be sent, so refusals need no queue."""
+        """Add and cancel watches. No request is read while a refusal waits to be sent, so refusals need no queue."""
         async for received in requests:
             request = self._parse(received)
             try:
@@ -79,7 +79,7 @@ class WatchCall:
                     self._admitted_with.append(permissions)
 
     async def _send(self, response: WatchResponse) -> None:
-        """Send what the caller may see now. A watch whose right was revoked ends without this response."""
+        """Send what the caller may see now. A watch whose permission was revoked ends without this response."""
         was_running = response.watch_id in self._stream.watchers and not response.HasField("progress")
         while self._admitted_with != [permissions := self._authorize(None)]:
             self._admitted_with = [permissions]
@@ -108,7 +108,7 @@ class WatchCall:
                 await slice_.pause()
 
     async def _write(self, response: WatchResponse) -> None:
-        """Raises Overloaded if the client does not read."""
+        """Send a response, counting it as unread. Raises Overloaded if the client does not read."""
         message = response.SerializeToString() if self._is_encoded else response
         size = len(message) if isinstance(message, bytes) else message.ByteSize()
         async with self._writing:

@@ -60,11 +60,11 @@ class ServiceAccount:
     folder: Path
 
     def token(self) -> str:
-        """Raises AccountUnreadable."""
+        """The bearer token. Raises AccountUnreadable."""
         return self._read("token")
 
     def namespace(self) -> str:
-        """Raises AccountUnreadable."""
+        """The pod's namespace. Raises AccountUnreadable."""
         return self._read("namespace")
 
     def certificates(self) -> ssl.SSLContext:

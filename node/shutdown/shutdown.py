@@ -126,7 +126,7 @@ class Shutdown:
         self.supervisor.spawn("shutdown_on_second_signal", self._stop_immediately())
 
     async def _stop_when_removed(self) -> None:
-        """Covers this node's own decommission, and a removal by an operator, even if the node was down at the time."""
+        """Stop after this node's decommission or its removal by an operator, even if it was down at the time."""
         await self.decommission.wait_until_removed()
         self.publish(SelfRemoved())
 
@@ -144,10 +144,10 @@ class Shutdown:
         self.publish(StopDecided(action))
 
     async def _ask_policy(self) -> StopAction:
-        """Without an answer the node only restarts, because a decommission gives up its data.
+        """Ask what the stop means. Without an answer the node only restarts, because a decommission gives up its data.
 
-        During an outage it serves and asks again, until it is killed. Nothing is lost by that: no pod can replace this
-        one before the API server is back, and a kill costs no more than a failover.
+        During an outage of the API server, the node serves and asks again until it is killed. That loses nothing: no
+        pod can replace this one before the API server is back, and a kill costs no more than a failover.
         """
         outage_at = -inf
         while True:

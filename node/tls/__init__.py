@@ -1,1 +1,1 @@
-"""TLS between nodes and for clients: certificates, what they say about their owner, and the files of a node."""
+"""TLS between nodes and for clients. Start with node_tls.py; subject.py defines the names in certificates."""

@@ -216,7 +216,7 @@ def uris_of(certificate: x509.Certificate) -> Sequence[str]:
 
 
 def hosts_in(path: Path) -> Sequence[x509.GeneralName]:
-    """The DNS names and IP addresses in a certificate. None if the file does not exist. Raises CertificateError."""
+    """The DNS names and IP addresses in a certificate. Empty if the file does not exist. Raises CertificateError."""
     try:
         certificate = x509.load_pem_x509_certificate(read_pem(path))
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -238,7 +238,7 @@ def general_name(host: str) -> x509.GeneralName:
 
 
 def check_labels(name: str) -> None:
-    """The name becomes part of a DNS name, whose labels are limited. Raises CertificateError."""
+    """Check that a name can be part of a DNS name, whose labels are limited. Raises CertificateError."""
     if not all(1 <= len(label) <= LABEL_LENGTH_MAX for label in name.split(".")):
         raise CertificateError(f"{name!r} can't be part of a DNS name: 1 to {LABEL_LENGTH_MAX} characters between dots")
 

@@ -85,7 +85,7 @@ async def run_dev(nodes: "Sequence[LocalNode]") -> int:
 
 
 def has_console() -> bool:
-    """Whether the nodes serve it. They inherit the variable, and have accepted its value."""
+    """Whether the nodes serve the console. They inherit RINGHOLD_CONSOLE, and have already validated it."""
     from pydantic import TypeAdapter
 
     return TypeAdapter(bool).validate_python(os.environ.get("RINGHOLD_CONSOLE") or True)
@@ -98,7 +98,7 @@ def raise_if_failed(failures: Sequence[str]) -> None:
 
 @contextmanager
 def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
-    """The parent folder of the nodes' data folders: the given one, or a temporary one that is deleted at the end.
+    """The parent of the nodes' data directories: the given directory, or a temporary one that is deleted at the end.
 
     Raises CommandFailed if it has another number of nodes, or one that a node would reject.
     """

@@ -26,7 +26,7 @@ SQLITE_BYTES_WARNING = 2 * 1024**3
 
 
 def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
-    """Raises InvalidRequest for wrong options."""
+    """Run all checks of `doctor cluster`. Raises InvalidRequest for wrong options."""
     activities: dict[str, NodeActivity] = {}
     silence = "it does not report descriptors and syncs"
     try:
@@ -88,7 +88,7 @@ def check_health(status: ClusterStatus) -> Iterator[Finding]:
 
 
 def check_healing(status: ClusterStatus) -> Iterator[Finding]:
-    """That healing is off is no warning, because a mere upgrade must not change the exit code."""
+    """Report on healing. Disabled healing is no warning, because a mere upgrade must not change the exit code."""
     if status.healing is None:
         return
     if status.healing.after_s:
@@ -113,7 +113,7 @@ def check_partitions(client: Client) -> Iterator[Finding]:
 
 
 def check_index_rules(client: Client) -> Iterator[Finding]:
-    """Names those indexes with earlier rules that the user may see."""
+    """Report the indexes with outdated rules, as far as the user may see them."""
     try:
         indexes = client.list_indexes()
     except Unsupported:  # feature level 1 has no declared indexes

@@ -17,9 +17,9 @@ EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}
 STYLES = {"ok": "green", "warning": "yellow", "failure": "bold red"}
 
 SYNC_S_WARNING = 0.01
-"""Each write waits for a sync, and often for the one before."""
+"""A slower sync gets a warning, because each write waits for one sync, and often for the one before."""
 SYNC_S_FAILURE = 1.0
-"""A node gives up its leaderships."""
+"""With a slower sync, a node gives up its leaderships."""
 
 DESCRIPTORS_MIN = 3_500
 """What remains of a hard limit of 4,000, of which a node keeps an eighth in reserve."""
@@ -33,7 +33,7 @@ CONNECTIONS_MAX = 32
 
 
 class Finding(NamedTuple):
-    """`advice` says what to do, if anything. `node` is empty unless it concerns one node of a cluster."""
+    """The result of one check. `advice` says what to do, if anything. `node` is set if it concerns a single node."""
 
     level: Literal["ok", "warning", "failure"]
     check: str
@@ -74,7 +74,7 @@ def judge_certificate(expires_in_s: float | None, *, is_exposed: bool) -> Findin
 
 
 def connection_problems(addresses: Sequence[str]) -> dict[str, str]:
-    """Why no connection can be opened, for each address for which that is so. Nothing is sent."""
+    """Try to connect to each address, without sending anything. Returns the error for each one that fails."""
 
     def problem_of(address: str) -> str:
         try:

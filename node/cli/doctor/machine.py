@@ -69,7 +69,7 @@ def check_versions(config: NodeConfig) -> Iterator[Finding]:
 
 
 def check_processes(config: NodeConfig) -> Iterator[Finding]:
-    """Their number, and the ports of each."""
+    """Check the number of processes, and the ports of each."""
     count = 1
     try:
         count = count_processes(config)
@@ -104,7 +104,7 @@ def check_ports(grpc: str, http: str) -> Iterator[Finding]:
 
 
 def check_seeds(config: NodeConfig) -> Iterator[Finding]:
-    """With the secret, without which they would refuse this node."""
+    """Check the seeds, and the cluster secret, without which they would refuse this node."""
     seeds = [seed for seed in config.seeds if seed != config.http_address]
     problems = connection_problems(seeds)
     for seed in seeds:
@@ -126,7 +126,7 @@ def check_seeds(config: NodeConfig) -> Iterator[Finding]:
 
 
 def check_folder(config: NodeConfig) -> Iterator[Finding]:
-    """A folder that is missing is not created. Its nearest parent stands for it."""
+    """Check the data directory and its disk. A missing one is not created: its nearest parent is checked instead."""
     folder = config.data_dir.absolute()
     existing = next(each for each in (folder, *folder.parents) if os.path.exists(each))
     try:

@@ -1,1 +1,1 @@
-"""Who sends a request, whether its rights and rate limits allow it, and the audit log."""
+"""Authentication, permissions, rate limits and the audit log. Start with access_control.py."""

@@ -56,7 +56,7 @@ class AccessControl:
 
     `audit` logs administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
-    If `are_rules_current` returns False, a right may have been revoked in the meantime. Then only
+    If `are_rules_current` returns False, a permission may have been revoked. Then only
     diagnostic methods are served.
 
     With `needs_users`, only clients on this machine are served until there is a user.
@@ -109,7 +109,7 @@ class AccessControl:
             raise
 
     def authorize(self, method: AccessPolicy, request: Any, caller: Caller) -> None:
-        """Raises AccessDenied and RateLimited. No other task may have run since `identify`."""
+        """Check permissions and rate limits, with no await since `identify`. Raises AccessDenied and RateLimited."""
         if (permissions := caller.permissions) is not None:
             try:
                 method.check(permissions, request)
@@ -124,7 +124,7 @@ class AccessControl:
     async def check_names(
         self, method: AccessPolicy, request: Message, caller: Caller, deadline: float, names: ReservedNames
     ) -> None:
-        """Raises RingholdError if a write that `authorize` has allowed may take the index name of another user."""
+        """Refuse an authorized write that may take an index name reserved for another user. Raises RingholdError."""
         permissions = caller.permissions
         assert permissions is not None
         for error in (await names.refusals(permissions, request, deadline)).values():
@@ -181,7 +181,7 @@ class AccessControl:
             results += (await handler(rest, deadline, permissions)).results
         for at, error in sorted(refused.items()):  # in this order, each insertion gets its final position
             if at not in denied:
-                del results[at]  # that of the stand-in
+                del results[at]  # the result of the stand-in
             results.insert(at, kv_pb2.OperationResult(error=to_operation_error(error)))
         return kv_pb2.BatchResponse(results=results)
 

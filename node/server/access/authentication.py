@@ -10,11 +10,11 @@ from .caller import Caller
 
 SCHEME = "bearer "
 CREDENTIALS_MAX = 10_000
-"""Headers that are remembered. A token can be written in several ways, for example with spaces."""
+"""The number of cached authorization headers. A token can be written in several ways, for example with spaces."""
 
 
 class Authentication:
-    """Knows the tokens of the latest rules. `cluster` is the name for which the certificates of users were issued."""
+    """Identifies callers by the current access rules. User certificates must be issued for `cluster`."""
 
     def __init__(
         self, *, cluster: str, owner_token_hash: bytes | None = None, now_ms: Callable[[], int] = wall_clock_ms
@@ -31,7 +31,7 @@ class Authentication:
         """The headers of valid tokens that have been used, so that they are not hashed again."""
 
     def identify(self, caller: Caller, rules: AccessRules) -> None:
-        """Note in `caller` which user of `rules` it is. Raises AccessDenied (UNAUTHENTICATED) if it is none."""
+        """Find the caller's user in `rules`, and store its permissions in `caller`. Raises AccessDenied."""
         if rules is not self._indexed:
             self._permissions = rules.permissions()
             self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}

@@ -1,4 +1,4 @@
-"""Who sends a request, in terms that every front can fill in."""
+"""The sender of a request, described in the same way for every interface (gRPC, direct, REST, console)."""
 
 from collections.abc import Callable, Iterable
 
@@ -11,17 +11,17 @@ from ...tls.subject import Subject
 
 
 class Caller(msgspec.Struct):
-    """A front makes one for each request or connection. What is rarely needed, and costs time, is a function."""
+    """The client of one request or connection. Fields that are costly and rarely needed are functions."""
 
     headers: Iterable[tuple[str, str | bytes]]
-    """Their names are in lower case."""
+    """Request headers, with names in lower case."""
     address: Callable[[], str]
-    """In gRPC's notation, such as `ipv4:10.0.0.1:4711`, so that a client is the same caller at every front."""
+    """The address in gRPC's notation, such as `ipv4:10.0.0.1:4711`, so that it is the same at every interface."""
     certificate: Callable[[], Subject | None]
     """The owner of the client's certificate. TLS has verified that the CA in `tls_ca_file` has signed it."""
     has_gone: Callable[[], bool]
     session_id: bytes = b""
-    """Only if the token is from the cookie of the console."""
+    """The console session, if the token came from its cookie."""
     is_grpc: bool = False
 
     permissions: Permissions | None = None
@@ -32,7 +32,7 @@ class Caller(msgspec.Struct):
 
     @property
     def name(self) -> str:
-        """Who shares limits: a user, or all clients at a host if there are no users."""
+        """The name under which limits are counted: the user, or the client's host if there are no users."""
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
 
     @property
@@ -47,12 +47,12 @@ class Caller(msgspec.Struct):
 
     @property
     def is_stock_client(self) -> bool:
-        """Whether it is a gRPC client other than Ringhold's own, and so may not try another node after a refusal."""
+        """Whether this is a gRPC client other than Ringhold's own, which may not try another node after a refusal."""
         return self.is_grpc and not self.release and not self.is_earlier_client
 
     @property
     def is_earlier_client(self) -> bool:
-        """Whether it looks like Ringhold's own client up to 0.3.0, which named its cluster but not its release.
+        """Whether this looks like Ringhold's own client up to 0.3.0, which named its cluster but not its release.
 
         Other callers share no code with that client, and must get the correct rules of indexes.
         """

@@ -1,4 +1,4 @@
-"""Holds users to the limits of their roles, with a token bucket for each user and limit. See docs/operate/security.md.
+"""Enforces the rate limits of roles, with a token bucket for each user and limit. See docs/operate/security.md.
 
 Each node counts for itself, so a request needs no other node to be admitted. A bucket holds one second of its rate. A
 larger request is admitted too and leaves a debt, because it could never be made otherwise.
@@ -25,7 +25,7 @@ FREE_READ_BYTES_MAX = KIB
 
 
 class Bucket(NamedTuple):
-    """What a user had left at a time. It is negative after a large request."""
+    """A user's remaining tokens at the time `at`. The balance is negative after a large request."""
 
     balance: float
     at: float
@@ -65,7 +65,7 @@ class RateLimits:
         self._buckets.update(charged)
 
     def charge(self, user: str, written_bytes: int) -> None:
-        """Count what an admitted request has turned out to write and delete besides. Later ones wait for the debt."""
+        """Charge the further bytes that an admitted request wrote or deleted. Later requests wait for the debt."""
         self._forget_deleted_users()
         if (bucket := self._buckets.get((user, WRITTEN_BYTES))) is None:
             return
@@ -85,7 +85,7 @@ class RateLimits:
 
 
 def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:
-    """The number of requests that one counts as, and its written bytes.
+    """The cost of a request against the two limits: (requests, written bytes).
 
     Operations count one by one, because clients combine concurrent calls into batches. A transaction counts at least
     once for each of its keys, because also one that is only compared may cost commands in its partition.

@@ -1,7 +1,7 @@
 """Keeps a user from taking an index name that is reserved for another. See docs/operate/security.md.
 
 One explicit entry keeps an index of its name from being declared. Only the first such entry is refused: release 0.2.0
-reserved no names, and a program whose records have entries under one must go on working.
+reserved no names, and an application whose records have entries under one must go on working.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -18,7 +18,7 @@ Find: TypeAlias = Callable[[str, float, Permissions], Awaitable[bool]]
 
 KEPT_S = 10.0
 KEPT_MAX = 4_096
-"""For how long a node remembers whether a user's records use a name, and for how many. Each answer costs a query."""
+"""The lifetime and the size of the cache of whether a user's records use a name. Each miss costs a query."""
 
 UNUSED_PER_REQUEST_MAX = 8
 """When this many queries for one request have found no entry, its other unknown names are refused without a query."""
@@ -43,7 +43,7 @@ def _entries_of(operations: Iterable[kv_pb2.Operation]) -> Iterator[tuple[int, s
 
 
 class ReservedNames:
-    """Knows which reserved names the records of users have entries under."""
+    """Refuses the first use of a reserved name, and caches which names a user's records already use."""
 
     def __init__(self, *, find: Find, clock: Clock) -> None:
         self._find = find
@@ -93,7 +93,7 @@ class ReservedNames:
 
 
 def stand_in(refused: kv_pb2.SetRequest) -> kv_pb2.Operation:
-    """An operation that a batch rejects, but counts where it divides its mutations into commands.
+    """A placeholder for a refused Set: a batch rejects it, but counts it when it splits its mutations into commands.
 
     Another attempt of the batch may be allowed the name. If the following writes then moved to other commands, they
     would be applied twice (P3).

@@ -1,8 +1,7 @@
-"""The checks of rights. The table in server/methods.py says which method has which.
+"""Permission checks. The table in server/methods.py assigns one to each method. In code, a permission is a `Right`.
 
-Rights are checked where a request enters the cluster. Nodes trust the requests that other nodes forward, except for
-changes of the cluster and of its rules (rebalance/authors.py).
-The lists of a request have passed server/admission/request_limits.py.
+Permissions are checked where a request enters the cluster. Nodes trust the requests that other nodes forward, except
+for changes of the cluster and of its rules (rebalance/authors.py). The lengths of a request's lists are checked first.
 """
 
 from collections.abc import Callable, Mapping, MutableSequence
@@ -22,12 +21,12 @@ from ...storage.keyspace import keys_with_prefix
 from ...usage.service import readable_scopes
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
-"""Raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
+"""A permission check. It raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AccessPolicy:
-    """What access control knows of a gRPC method or an HTTP path. `name` is the one in the audit log and in metrics."""
+    """The access rules of a gRPC method or an HTTP path. `name` appears in the audit log and in metrics."""
 
     name: str
     _: KW_ONLY
@@ -57,7 +56,7 @@ def require(permissions: Permissions, right: Right, subject: bytes = b"") -> Non
 
 
 def anybody(_permissions: Permissions, _request: object) -> None:
-    """Every user has the right."""
+    """The check that every user passes."""
 
 
 def needs(right: Right) -> Check:
@@ -76,7 +75,7 @@ def needs_for_key(*rights: Right) -> Check:
 
 
 def needs_for_range(*rights: Right) -> Check:
-    """The check of a method whose request selects keys. For each right, one prefix must include all of them."""
+    """The check of a method whose request selects keys. For each permission, one prefix must include them all."""
 
     def check(permissions: Permissions, request: RangeRequest) -> None:
         selected = selected_keys(request)
@@ -101,13 +100,13 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
 
 
 def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
-    """A transaction may write keys that its user may not read. transactions/turns.py leaves those out of the ticket."""
+    """Check only the read keys of a turn. transactions/turns.py leaves out written keys that the user may not read."""
     for key in request.read_keys:
         require(permissions, Right.READ, key)
 
 
 def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> None:
-    """A count would not show that keys are hidden, so only those that stand in for a `find` may leave some out."""
+    """Check an index query. A count would not reveal hidden keys, so it needs all keys unless it replaces a `find`."""
     for name in (request.index, *(each.index for each in request.where)):
         require(permissions, Right.QUERY, name.encode())
     if (request.count_only or request.count_by_value) and not (request.walk or request.counted_prefix):
@@ -115,7 +114,7 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
 
 
 def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIndexRequest) -> None:
-    """A build tells something about all records under the prefix. indexes/rights.py has what a new index needs."""
+    """Check a new index. Its build reveals something about all records under the prefix. See indexes/rights.py."""
     definition = requested_definition(request)
     require(permissions, Right.INDEX, definition.name.encode())
     require(permissions, Right.READ, definition.prefix)
@@ -124,18 +123,18 @@ def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIn
 def check_index_rebuild(
     permissions: Permissions, request: indexes_pb2.RebuildIndexRequest | indexes_pb2.CancelRebuildRequest
 ) -> None:
-    """The service checks the rights for the prefixes, which it finds in the catalog."""
+    """Check the name only. The index service checks the prefixes, which it finds in the catalog."""
     require(permissions, Right.INDEX, request.name.encode())
 
 
 def check_index_drop(permissions: Permissions, request: indexes_pb2.DropIndexRequest) -> None:
-    """Only a user with the right for some name may drop any index. indexes/rights.py has the rest."""
+    """Require the index permission for at least one name. indexes/rights.py checks the rest."""
     if not permissions.prefixes[Right.INDEX]:
         require(permissions, Right.INDEX, request.name.encode())
 
 
 def check_delete_matches(permissions: Permissions, request: kv_pb2.DeleteMatchesRequest) -> None:
-    """It deletes what the user would find, so the user must be allowed to write all of that."""
+    """Require permission to write every record that the user's query can find."""
     check_query(permissions, request.query)
     for prefix in affected_prefixes(permissions, request.key_prefix) or (request.key_prefix,):
         require(permissions, Right.READ, prefix)
@@ -143,7 +142,7 @@ def check_delete_matches(permissions: Permissions, request: kv_pb2.DeleteMatches
 
 
 def check_usage(permissions: Permissions, request: usage_pb2.CountUsageRequest) -> None:
-    """The user must be allowed to read some of the keys. Only those are counted."""
+    """Require permission to read some of the keys. Only those are counted."""
     readable_scopes(request.prefix, permissions)
 
 
@@ -152,13 +151,13 @@ def check_quota(permissions: Permissions, request: usage_pb2.ChangeQuotaRequest)
 
 
 def check_rules_change(permissions: Permissions, request: auth_pb2.ChangeAccessRequest) -> None:
-    """Any user may sign out of the console. admin/access_commands.py checks that the session is its own."""
+    """Require an administrator, except to sign out. admin/access_commands.py checks who owns the session."""
     if len(request.operations) != 1 or not request.operations[0].HasField("end_session"):
         require(permissions, Right.ADMIN)
 
 
 def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:
-    """The changes of an index entry are filtered by key afterwards."""
+    """Check the key, prefix or index of a watch. The changes of an index entry are filtered by key afterwards."""
     if request.HasField("index") and permissions.prefixes[Right.WATCH]:
         require(permissions, Right.QUERY, request.index.name.encode())
     else:
@@ -166,7 +165,7 @@ def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:
 
 
 def needs_for_transaction(checks: Mapping[str, Check]) -> Check:
-    """The check of the comparisons and of both branches. `checks` has that of each kind of operation."""
+    """The check of the comparisons and of both branches. `checks` has one for each kind of operation."""
 
     def check(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
         for comparison in request.when:
@@ -182,7 +181,7 @@ def needs_for_transaction(checks: Mapping[str, Check]) -> Check:
 
 
 def check_read_token(permissions: Permissions, token: bytes) -> None:
-    """Anybody can make a token, and its comparison tells something about all entries in its ranges."""
+    """Check the ranges of a read token: anybody can forge one, and its comparison reveals something about them."""
     read = decode_read_token(token)
     require(permissions, Right.READ, read.prefix)
     if read.index:
@@ -191,7 +190,7 @@ def check_read_token(permissions: Permissions, token: bytes) -> None:
 
 
 def check_first_key(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
-    """One that only reads stores an outcome too. Without owners, that could take the ids and the room of writers."""
+    """Require write permission even to read: an outcome without an owner could take the ids and room of writers."""
     for key in keys_of_transaction(request)[:1]:
         require(permissions, Right.WRITE, key)
 
@@ -199,7 +198,7 @@ def check_first_key(permissions: Permissions, request: kv_pb2.TransactRequest) -
 def denial_of(
     operation: kv_pb2.Operation, permissions: Permissions, checks: Mapping[str, Check]
 ) -> RingholdError | None:
-    """None if the user may execute an operation of a batch or a transaction. The gateway rejects an empty one."""
+    """The error if the user may not run an operation of a batch or transaction. The gateway rejects an empty one."""
     try:
         if kind := operation.WhichOneof("kind"):
             checks[kind](permissions, getattr(operation, kind))

@@ -26,7 +26,7 @@ TOKEN_FIELDS = ("next_page_token", "previous_page_token", "first_page_token")
 def with_encrypted_tokens(
     handler: Callable[[Any, float, Permissions | None], Awaitable[Any]], secrets: ClusterSecrets
 ) -> Callable[..., Awaitable[Any]]:
-    """The same handler, but users get its page tokens encrypted."""
+    """Wrap a handler, so that the page tokens that users send and receive are encrypted."""
 
     async def handle(request: Any, deadline: float, user: Permissions | None = None) -> Any:
         if user is not None and request.page_token and not is_made_by_client(request, user):
@@ -42,7 +42,7 @@ def with_encrypted_tokens(
 
 
 def is_made_by_client(request: Any, user: Permissions) -> bool:
-    """A client that has merged a page itself makes a plain token. Its user may read all keys anyway."""
+    """Whether the token is a plain one from a client that merged a page itself. Its user may read all keys anyway."""
     if not isinstance(request, GetByIndexRequest | QueryRequest) or not user.allows(Right.READ):
         return False
     try:

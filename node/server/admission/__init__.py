@@ -1,1 +1,1 @@
-"""Limits the requests that a node takes, and the memory that they hold (P12, P13)."""
+"""Admission control: limits the requests that a node takes, and their memory (P12, P13). Start with admission.py."""

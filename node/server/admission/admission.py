@@ -23,8 +23,8 @@ BYTES_PER_COST = 256
 
 WAIT_S_PER_ROOT = 0.25
 WAIT_S_MAX = 1.0
-"""A request may expect to wait for `WAIT_S_PER_ROOT` times the root of its timeout, at most for this long. Higher:
-fewer bursts are refused, and the node needs longer to recover."""
+"""A request may expect to wait for `WAIT_S_PER_ROOT` times the square root of its timeout, up to `WAIT_S_MAX`.
+Higher: fewer bursts are refused, and the node needs longer to recover."""
 
 WAIT_S_PER_REFUSAL = 0.15
 REFUSALS_MAX = 5
@@ -33,8 +33,8 @@ timeouts report no refusals, and double the timeout instead."""
 
 TINY_BYTES_MAX = 512
 TINY_WRITES_WAITING = 512
-"""So many writes of this size may wait however slow the machine is. If that many callers were refused at random, some
-would be unlucky until their deadlines."""
+"""This many writes of up to TINY_BYTES_MAX may wait however slow the machine is. If that many callers were refused
+at random, some would be unlucky until their deadlines."""
 
 BURST_QUERIES = 128
 BURST_WAIT_S_MAX = 3.0
@@ -52,7 +52,7 @@ LARGE_SHARE_MAX = 0.75
 """Larger requests leave the rest of the bytes in flight to small ones."""
 
 CALM_INTERVALS = 10
-"""After so many intervals without need for a limit, a lane stops measuring."""
+"""After this many intervals without need for a limit, a lane stops measuring."""
 
 LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16)}
 """The lowest and the initial limit of each lane, as costs."""
@@ -68,7 +68,7 @@ class RequestBytes:
 
 @dataclass(slots=True)
 class CallerQueue:
-    """The requests of one caller that wait in a lane. `next_turn` is the place of its next one."""
+    """One caller's waiting requests in a lane. `next_turn` is the virtual start time of its next request."""
 
     next_turn: int
     cost: int = 0
@@ -78,7 +78,7 @@ class CallerQueue:
 
 @dataclass(slots=True, eq=False)
 class WaitingRequest:
-    """`turn_has_come` returns when the request runs, and raises Overloaded if it is refused."""
+    """A queued request. `turn_has_come` resolves when it may run, and raises Overloaded if it is refused."""
 
     caller: str
     size: int
@@ -97,7 +97,7 @@ def allowed_wait_s(timeout_s: float, refusals: int) -> float:
 
 
 class Lane:
-    """Admits one kind of request. Each one for which `try_start` or `wait` has succeeded must `finish`.
+    """The queue for one kind of request. Each request that passes `try_start` or `wait` must `finish`.
 
     Callers take turns by cost (start-time fair queueing: Goyal, Vin and Cheng, 1996). `idle_s` is the time for which
     the event loop has had nothing to do so far.
@@ -187,7 +187,7 @@ class Lane:
         return self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
 
     def _check_delay(self, cost: int, queue: CallerQueue, wait_s_max: float) -> None:
-        """Raises Overloaded. While its caller's others wait, each caller gets as many turns."""
+        """Raise Overloaded if the expected wait is too long. It assumes that all callers get equal turns."""
         others = len(self._callers) - bool(queue.cost)
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
         if wait_s > wait_s_max:

@@ -1,4 +1,4 @@
-"""How much work of one kind a node runs at a time: as much as it completes without a queue for its own processor.
+"""The adaptive concurrency limit of a lane: as much work as the node completes without queueing for its own CPU.
 
 Latency alone can't tell overload from a slow disk, a distant leader or a failover, which need *more* concurrency. So it
 is weighted with the share of the time for which the event loop was busy. No I/O. See docs/internals/network.md.
@@ -10,7 +10,7 @@ INTERVAL_S = 0.1
 """The time between two adjustments."""
 
 DELAY_TARGET_S = 0.3
-"""The weighted latency that the limit aims at. Higher: more requests share each write cycle, but iterations of the
+"""The weighted latency that the limit aims at. Higher: more requests share a group commit, but iterations of the
 event loop take longer, and with them refusals and heartbeats."""
 
 LATENCY_S_MAX = 1.0
@@ -34,7 +34,7 @@ RATE_KNOWN_AFTER_S = 0.15
 
 
 class ConcurrencyLimit:
-    """`limit` is the cost of the running requests from which on further ones wait."""
+    """The limit of one lane. New requests wait once the total cost of the running ones has reached `limit`."""
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.initial = initial
@@ -51,7 +51,7 @@ class ConcurrencyLimit:
         self._saturated_s = 0.0
 
     def record(self, cost: int, latency_s: float) -> None:
-        """A request has finished."""
+        """Record the cost and the latency of a finished request."""
         self._cost += cost
         self._cost_seconds += cost * min(latency_s, LATENCY_S_MAX)
 

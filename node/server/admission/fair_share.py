@@ -24,7 +24,7 @@ class FairShare:
         self._by_caller: dict[str, int] = {}
 
     def admit(self, caller: str, in_flight: int) -> None:
-        """Count a request. `in_flight` includes it. Raises Overloaded if others have a better right to the reserve."""
+        """Count a request. `in_flight` includes it. Raises Overloaded if others have a better claim to the reserve."""
         own = self._by_caller.get(caller, 0)
         if in_flight > self._requests_max and own > self.hard_max - in_flight:
             raise overloaded(in_flight - 1)
@@ -35,7 +35,7 @@ class FairShare:
         self._by_caller[caller] = self._by_caller.get(caller, 0) + 1
 
     def remove(self, caller: str) -> None:
-        """A request that was counted is no longer in flight."""
+        """Stop counting a request that has ended."""
         left = self._by_caller[caller] - 1
         if left:
             self._by_caller[caller] = left

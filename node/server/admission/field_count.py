@@ -20,16 +20,16 @@ FIELDS_MIN = 50_000
 """More than the largest change of access rules has."""
 
 COUNTS_LEAVES = api_implementation.Type() == "python"
-"""A field that is repeated in an innermost message takes no memory, but the pure-Python parser is slow to read it."""
+"""Whether fields of innermost messages count. Repeating one takes no memory, but is slow to parse in pure Python."""
 LEAF_FACTOR = 4
-"""With those, each item of a list counts up to so many times."""
+"""With COUNTS_LEAVES, each item of a list counts up to this many times."""
 
 VARINT, FIXED_64, SIZED, FIXED_32 = 0, 1, 2, 5
 FIXED_BYTES = {FIXED_64: 8, FIXED_32: 4}
 VARINT_BYTES_MAX = 10
 
 DEPTH_MAX = 100
-"""That of the parser."""
+"""The nesting limit of protobuf's parser."""
 
 
 def check_field_count(encoded: bytes, descriptor: Descriptor, reason: Reason, limits: Limits) -> None:
@@ -43,7 +43,7 @@ def check_field_count(encoded: bytes, descriptor: Descriptor, reason: Reason, li
 
 
 def has_more_fields(encoded: bytes, descriptor: Descriptor, count_max: int) -> bool:
-    """False also if the message is malformed before the limit: the parser then ends there, too."""
+    """Whether a message has over `count_max` fields. False if it is malformed before that: parsing ends there too."""
     if len(encoded) <= FIELD_BYTES_MIN * count_max:
         return False
     try:
@@ -65,7 +65,7 @@ def _fields_left(encoded: bytes, at: int, end: int, descriptor: Descriptor, left
     inner = inner_messages(descriptor) if depth < DEPTH_MAX else {}
     while at < end and left >= 0:
         left -= 1
-        # As `_varint`, but faster.
+        # `_varint` is inlined for single bytes, which is faster.
         if (tag := encoded[at]) < 0x80:
             at += 1
         else:

@@ -1,4 +1,4 @@
-"""The limits of administrative requests that carry lists. A node checks them before the rights of the user.
+"""The limits of administrative requests that carry lists. A node checks them before the user's permissions.
 
 No check here loops over a list before it knows its length, so a refusal costs no more than parsing the message (P12).
 """

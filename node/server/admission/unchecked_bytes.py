@@ -15,7 +15,7 @@ class Abortable(Protocol):
 
 
 class UncheckedBytes:
-    """What each connection has sent before anything could check a credential: headers, frames, and bodies of gossip.
+    """The bytes that each connection has sent before any credential check: headers, frames, and gossip bodies.
 
     One connection may have a quarter of `bytes_max`. If all together have more, the one with the most is closed.
     """
@@ -41,7 +41,7 @@ class UncheckedBytes:
             self._bytes += own - size
 
     def replace(self, connection: Abortable, size: int) -> None:
-        """The connection now holds `size` bytes."""
+        """Set the number of bytes that a connection holds."""
         self.remove(connection, sys.maxsize)
         if size:
             self.add(connection, size)

@@ -26,7 +26,7 @@ class UnreadAnswers:
         self._by_caller: dict[str, int] = {}
         self.bytes = 0
         self.unfinished_bytes_max = bytes_max // 3
-        """An answer that is being built counts as at most so much. With half, its own next call would be refused."""
+        """An answer that is being built counts as at most this. With half, its own next call would be refused."""
 
     def check(self, caller: str) -> None:
         """Raises Overloaded if there is no room for answers to this caller."""
@@ -36,7 +36,7 @@ class UnreadAnswers:
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "500"})
 
     def add(self, caller: str, size: int) -> Callable[[], None]:
-        """Count an answer. The caller must call what this returns, when the answer has left."""
+        """Count an answer. Returns the function to call when the answer has been sent."""
         self.bytes += size
         self._by_caller[caller] = self._by_caller.get(caller, 0) + size
 

@@ -1,1 +1,1 @@
-"""The console: pages for browsers, which every node serves. See docs/operate/console.md."""
+"""The web console that every node serves. Start with site.py; pages/ has the handlers. See docs/operate/console.md."""

@@ -11,7 +11,7 @@ from ..rest.browsers import BrowserPolicy
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsoleContext:
-    """It has no other way to the cluster than `dispatcher`. With `needs_certificate`, each browser must show one."""
+    """The console's dependencies. It reaches the cluster only through `dispatcher`."""
 
     dispatcher: Dispatcher
     limits: Limits
@@ -21,3 +21,4 @@ class ConsoleContext:
     cluster_name: str
     node_name: str
     needs_certificate: bool
+    """Whether each browser must show a client certificate."""

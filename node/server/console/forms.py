@@ -11,18 +11,18 @@ from .texts import INDENTED_CHARACTERS_MAX
 FIELDS_MAX = 24
 LONG_FIELD = "value"
 FIELD_BYTES_MAX = 17 * KIB
-"""Of all other fields. It is enough for a key of 4 KiB in which each byte has an escape."""
+"""The limit of every field but LONG_FIELD. It is enough for a key of 4 KiB in which each byte has an escape."""
 SMALL_FORM_BYTES_MAX = 64 * KIB
 ESCAPED_BYTE_WORK = 4
 
 
 def record_form_bytes_max(limits: Limits) -> int:
-    """A browser sends each line end of a value as `%0D%0A`. The form may have indented the value."""
+    """The size limit of the form that edits a record. Line ends arrive as `%0D%0A`, and the value may be indented."""
     return 6 * (limits.value_bytes_max + INDENTED_CHARACTERS_MAX) + SMALL_FORM_BYTES_MAX
 
 
 async def decode_form(encoded: bytes) -> dict[str, str]:
-    """Raises InvalidRequest."""
+    """The fields of a form, by name. Raises InvalidRequest."""
     items = encoded.split(b"&", FIELDS_MAX)
     if len(items) > FIELDS_MAX:
         raise malformed(f"a form has at most {FIELDS_MAX} fields")

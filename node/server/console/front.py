@@ -1,4 +1,4 @@
-"""Tells the requests for the console from those of the REST API, and loads the console at the first one.
+"""Routes HTTP requests to the console or the REST API, and loads the console at its first request.
 
 So a node that nobody looks at has neither the templates nor their library in its memory.
 """
@@ -15,7 +15,7 @@ from .context import ConsoleContext
 
 
 class ConsoleFront:
-    """Stands before `rest`, which gets all requests that are not for the console."""
+    """Serves the paths of the console, and passes all other requests to `rest`."""
 
     def __init__(self, context: ConsoleContext, rest: HttpHandler) -> None:
         self._context = context

@@ -21,7 +21,7 @@ from .texts import TOKEN_WORK, token_kind
 
 COLUMNS_MAX = 16
 MEMBERS_MAX = 64
-"""Only the first so many members of each object propose a column."""
+"""Only this many members at the start of each object can become columns."""
 
 CELL_CHARACTERS_MAX = 80
 CELL_BYTES_MAX = 12 * CELL_CHARACTERS_MAX + 16
@@ -39,14 +39,14 @@ class StoredRecord(Protocol):
 
 
 class Cell(NamedTuple):
-    """`kind` is a class of the style sheet."""
+    """The text of a table cell, and its CSS class `kind`."""
 
     kind: str
     text: str
 
 
 class Row(NamedTuple):
-    """`cells` is None for a value that is no JSON object. It has None for a field that the object lacks."""
+    """One record. `cells` is None if its value is no JSON object; one cell is None if the object lacks that field."""
 
     key: bytes
     record: StoredRecord
@@ -55,7 +55,7 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RecordTable:
-    """Without `columns`, each row shows the beginning of its value. `omits_fields` says that some have no column."""
+    """A table of records. Without `columns`, rows show the start of raw values. `omits_fields`: some have no column."""
 
     columns: Sequence[Cell]
     rows: Sequence[Row]
@@ -87,7 +87,7 @@ def plain_table(records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
 
 
 def short_members(value: bytes, chosen: Sequence[str]) -> Sliced[dict[str, bytes] | None]:
-    """The beginning of the chosen members, or of the first ones, masked as in json_texts.py. None for no object."""
+    """The start of each chosen member, or of the first members, masked as in json_texts.py. None if it is no object."""
     text = (yield from readable_json(value)) if begins_like_object(value) else None
     if text is None:
         return None
@@ -105,7 +105,7 @@ def cells_of(members: Mapping[str, bytes] | None, names: Sequence[str]) -> list[
 
 
 def cell_of(beginning: bytes) -> Cell:
-    r"""A string has quotes only if it would look like something else without them.
+    r"""The cell for the start of a JSON value. A string keeps its quotes only if it would look like another type.
 
     >>> [cell_of(each).text for each in (b'"K\\u00f6ln"', b'"12"', b"1.50", b'{"a":\n 1}')]
     ['Köln', '"12"', '1.50', '{"a": 1}']
@@ -122,7 +122,7 @@ def cell_of(beginning: bytes) -> Cell:
 
 
 def column_kind(rows: Sequence[Row], at: int) -> str:
-    """Only a column of numbers is aligned to the right."""
+    """The CSS class of a column. Only a column of numbers is right-aligned."""
     kinds = {cell.kind for row in rows if row.cells and (cell := row.cells[at]) and cell.kind != "null"}
     return "figure" if kinds == {"number"} else ""
 

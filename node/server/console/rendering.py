@@ -87,7 +87,7 @@ FILTERS: Final = {
 
 
 class Templates:
-    """All are compiled at once, so that no request does that on the event loop."""
+    """The Jinja templates. All are compiled at once, so that no request does that on the event loop."""
 
     def __init__(self) -> None:
         self._environment = environment = Environment(
@@ -104,7 +104,7 @@ class Templates:
             environment.get_template(name)
 
     async def render(self, template: str, values: Mapping[str, object]) -> bytes:
-        """A template calls its filters as its output is taken, so pauses between parts divide all its work (P8)."""
+        """Render a page in slices (P8). Filters run as the output is consumed, so the pauses divide all the work."""
         body, slice_ = bytearray(), Slice()
         for part in self._environment.get_template(f"{template}.html").generate(values):
             body += part.encode(errors="backslashreplace")

@@ -44,7 +44,7 @@ class Placements:
         return ShownPartition(number, sorted(roles.items(), key=lambda replica: replica[1] != "leader"), has_leader)
 
     def for_segments(self) -> Iterator[ShownPartition]:
-        """A segment shows a partition without a leader if it has one, else one that moves, else its first."""
+        """The partition that each segment shows: a leaderless one, else one that moves, else its first."""
         size = max(1, self.count // SEGMENTS_MAX)
         notable = {number // size: number for number in (*self._moves, *self._unavailable)}
         return (self.of(notable.get(segment, segment * size)) for segment in range(self.count // size))
@@ -52,7 +52,7 @@ class Placements:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaArc:
-    """`outline` is the path in SVG. The arc of a missing leader has no node, and the role `missing`."""
+    """The arc of a replica, with `outline` as its SVG path. A missing leader has no node, and the role `missing`."""
 
     outline: str
     node: str
@@ -60,7 +60,7 @@ class ReplicaArc:
 
 
 def arcs_of(placement: ShownPartition, partitions: int, replication_factor: int) -> Iterator[ReplicaArc]:
-    """The leader is the outermost. Partition 0 begins at the top, and the numbers rise clockwise."""
+    """The arcs of a partition, with the leader outermost. Partition 0 is at the top, and numbers rise clockwise."""
     segments = min(partitions, SEGMENTS_MAX)
     segment = placement.number * segments // partitions
     replicas = [*([] if placement.has_leader else [("", "missing")]), *placement.replicas]
@@ -73,7 +73,7 @@ def arcs_of(placement: ShownPartition, partitions: int, replication_factor: int)
 
 
 def outline(start: float, end: float, outer: float, inner: float) -> str:
-    """A part of a ring. `start` and `end` are in turns."""
+    """The SVG path of a ring sector. `start` and `end` are fractions of a full circle."""
 
     def corner(turn: float, radius: float, side: int) -> str:
         x, y = point(turn + side * GAP / (4 * pi * radius), radius)

@@ -27,7 +27,7 @@ NONCE_BYTES = 16
 
 
 class Session(NamedTuple):
-    """`id` is the beginning of the cookie's content: the time of its end, and a part of its nonce."""
+    """A signed-in browser. `id` is the start of the cookie's content: its expiry, and a part of its nonce."""
 
     token: str
     id: bytes
@@ -54,7 +54,7 @@ def session_cipher(secret: bytes) -> AESSIV:
 
 
 def form_proof(cookie: str, secret: bytes) -> str:
-    """What each form of a session contains. Pages of other sites can't read it."""
+    """The CSRF token in each form of a session. Pages of other sites can't read it."""
     return token_text(prove(secret, b"ringhold console form", cookie.encode(errors="replace")))
 
 

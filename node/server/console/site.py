@@ -39,7 +39,7 @@ HEADERS: Final = (
 
 
 class ConsoleSite:
-    """Reads the static files when it is made."""
+    """Serves the pages and the static files of the console. Its constructor reads the files."""
 
     def __init__(self, context: ConsoleContext, templates: Templates) -> None:
         self._context = context
@@ -69,14 +69,14 @@ class ConsoleSite:
         return answer
 
     def _check_browser(self, request: web.BaseRequest) -> None:
-        """Raises AccessDenied."""
+        """Check the client certificate, the Host and the origin. Raises AccessDenied."""
         if self._context.needs_certificate and not request.get_extra_info("peercert"):
             raise error_for(Reason.PERMISSION_DENIED, "this node accepts only clients with a certificate")
         self._context.browsers.check_host(request.headers.get("Host", ""))
         check_same_origin(request.method, request.headers)
 
     async def _run(self, visit: Visit, route: PageRoute | None) -> RenderedPage | web.StreamResponse:
-        """The user is identified before a body is received, so that strangers can send only small ones."""
+        """Identify the user, read the form, and run the handler. Unidentified callers can send only small bodies."""
         call = visit.call
         if route is None or route.needs_user:
             visit.identify()
@@ -110,7 +110,7 @@ class ConsoleSite:
 
 
 def file_response(request: web.BaseRequest, file: StaticFile) -> web.Response:
-    """The browser asks again each time, because the next node may run another release."""
+    """Serve a static file. The browser revalidates it each time, because the next node may run another release."""
     headers = {**dict(HEADERS), "Cache-Control": "no-cache", "ETag": file.etag}
     if request.headers.get("If-None-Match") == file.etag:
         return web.Response(status=HTTPStatus.NOT_MODIFIED, headers=headers)

@@ -1,4 +1,4 @@
-"""Keys and values as a page shows them, and as its forms return them. Any bytes make the way there and back."""
+"""Converts keys and values to the text that pages show and forms edit, and back. Any bytes survive the round trip."""
 
 import base64
 import re
@@ -16,7 +16,7 @@ from ....api.cli.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
 from ....api.limits import KIB
 
 TOKEN_WORK = 64
-"""What a step in Python counts as, beside the bytes that a parser in C reads."""
+"""The work that one step in Python adds to a slice, in addition to the bytes that it handles."""
 
 
 SUMMARY_CHARACTERS_MAX = 160
@@ -63,7 +63,7 @@ def summary(value: bytes) -> str:
 
 
 def text_in(value: bytes) -> str | None:
-    """None for binary data. HTML has no way to carry a NUL."""
+    """A value as a string. None for binary data, which includes NUL, because HTML can't carry that."""
     try:
         return None if b"\0" in value else value.decode()
     except UnicodeDecodeError:
@@ -77,7 +77,7 @@ def pieces(text: str) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class ShownValue:
-    """`kind` is for people. Each part has a class of the style sheet, which may be empty, and a text."""
+    """A value for display. `kind` names its type for people. Each part is a CSS class, possibly empty, and a string."""
 
     kind: str
     parts: Iterable[tuple[str, str]]
@@ -85,7 +85,7 @@ class ShownValue:
 
 
 def shown_value(value: bytes, *, indents: bool = True) -> Sliced[ShownValue]:
-    """JSON is indented, text has escapes for its controls, and binary data is dumped like `hexdump -C`."""
+    """Format a value: JSON is indented, text has its controls escaped, and binary data is dumped like `hexdump -C`."""
     text = text_in(value)
     if text is None:
         lines = (("", dumped_line(value, start)) for start in range(0, min(len(value), DUMPED_BYTES_MAX), 16))
@@ -187,7 +187,7 @@ def typed_value(notation: Notation, text: str) -> bytes:
 
 
 def edited_value(notation: Notation, typed: bytes) -> Sliced[bytes]:
-    """After `typed_value`, the inverse of `editable_value`. What is not JSON keeps its white space."""
+    """The bytes to store for the result of `typed_value`. It inverts `editable_value`; only JSON is reformatted."""
     if notation not in SPACE_OF_JSON or (yield from readable_json(typed)) is None:
         return typed
     line = yield from joined(on_one_line(typed.decode(), SPACE_OF_JSON[notation]))

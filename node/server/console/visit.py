@@ -47,7 +47,7 @@ def link(path: str, kept: Mapping[str, str] | None = None, /, **fields: object) 
 
 
 class Visit:
-    """`fields` are those of the query, or of the form in a POST. The page shows `error` above its content."""
+    """One request of a browser. `fields` come from the query or the POSTed form. The page shows `error` at its top."""
 
     def __init__(self, context: ConsoleContext, request: web.BaseRequest) -> None:
         self.context = context
@@ -69,15 +69,15 @@ class Visit:
 
     @property
     def permissions(self) -> Permissions | None:
-        """None if the cluster has no users."""
+        """The user's permissions. None if the cluster has no users, or before `identify`."""
         return self.call.caller.permissions if self.is_identified else None
 
     def prefixes(self, right: str) -> tuple[bytes, ...]:
-        """For which the user has a right. This only decides what a page offers: the dispatcher checks each request."""
+        """The prefixes for which the user has a permission. Only for display: the dispatcher checks each request."""
         return (b"",) if self.permissions is None else self.permissions.prefixes[Right(right)]
 
     def may(self, right: str, subject: bytes = b"") -> bool:
-        """See `prefixes`."""
+        """Whether the user has a permission. Only for display, like `prefixes`."""
         return self.permissions is None or self.permissions.allows(Right(right), subject)
 
     async def run(self, request: Message) -> Any:
@@ -93,7 +93,7 @@ class Visit:
         return typed_key(self.text(name))
 
     def number(self, name: str) -> int:
-        """0 if the field is empty. Raises InvalidRequest."""
+        """A field that has a whole number; 0 if it is empty. Raises InvalidRequest."""
         text = self.text(name) or "0"
         if not (text.isascii() and text.isdecimal() and len(text) <= 19):
             raise malformed(f"the field {name} is not a whole number")
@@ -103,13 +103,13 @@ class Visit:
         return web.Response(status=303, headers=[*self.call.headers, ("Location", location)])
 
     def showing_errors(self) -> "ErrorCatcher":
-        """An error ends the block, but not the page, so that its form keeps what was typed."""
+        """A block whose error is stored in `error` and shown, so that the page's form keeps what was entered."""
         return ErrorCatcher(self)
 
 
 @dataclass(frozen=True, slots=True)
 class ErrorCatcher:
-    """It is a class, because type checkers assume that a generator as a context lets all errors pass."""
+    """The context of `Visit.showing_errors`. Type checkers would assume that a generator lets all errors pass."""
 
     visit: Visit
 
@@ -126,7 +126,7 @@ class ErrorCatcher:
 
 @dataclass(frozen=True, slots=True)
 class PageRoute:
-    """`path` follows CONSOLE_PREFIX. The handler may raise RingholdError and UsageError."""
+    """A route of the console. `path` follows CONSOLE_PREFIX. The handler may raise RingholdError and UsageError."""
 
     method: str
     path: str

@@ -1,1 +1,4 @@
-"""The front for direct connections of Ringhold's own clients. See docs/internals/network.md, "Direct connections"."""
+"""Direct connections, the cheaper alternative to gRPC for Ringhold's own clients. Start with connection.py.
+
+See docs/internals/network.md, "Direct connections".
+"""

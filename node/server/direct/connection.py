@@ -39,7 +39,7 @@ BYTES_PER_COST = 4 * KIB
 its request and of its response."""
 
 UNSENT_BYTES_MAX = 64 * KIB
-"""While more of small responses wait for the client to read them, the connection reads no requests."""
+"""The connection reads no requests while more bytes of small responses wait for the client."""
 
 STALLED_S_MAX = 30.0
 """A connection is closed if a frame stays unfinished for this long, or if the client reads nothing."""
@@ -58,9 +58,9 @@ class Outbox:
         self.small: list[bytes] = []
         self.small_bytes = 0
         self.large: deque[tuple[bytes, Release]] = deque()
-        """Each with what gives back its room."""
+        """Each large frame, with the function that releases its memory in the dispatcher."""
         self._written_bytes = 0
-        """Of the first large frame."""
+        """How much of the first large frame has been written."""
         self._transport = transport
 
     def flush(self) -> None:
@@ -178,7 +178,7 @@ class DirectConnection(asyncio.Protocol):
         self._flush()
 
     def _handle_control(self, kind: int, number: int, body: bytes) -> None:
-        """Raises InvalidFrame."""
+        """Handle a frame that is not a request. Raises InvalidFrame."""
         if kind == frames.CANCEL:
             if (task := self._running.get(number)) is not None:
                 task.cancel()
@@ -196,7 +196,7 @@ class DirectConnection(asyncio.Protocol):
             if position >= len(methods):
                 raise error_for(Reason.UNIMPLEMENTED, f"this node has no method with the number {position}")
             method = methods[position]
-            # `call` repeats all checks but that of the headers. Only a stranger must not wait in a lane until then.
+            # `call` repeats all checks but that of the headers. But no unidentified caller may wait in a lane.
             if caller is not self._admitted or method.lane is not None:
                 self._admit(method, caller)
             response = await dispatcher.call(method, request, caller, timeout_ms / 1000 if timeout_ms else None)
@@ -218,7 +218,7 @@ class DirectConnection(asyncio.Protocol):
             self._flush_soon()
 
     def _admit(self, method: Method, caller: Caller) -> None:
-        """Raises RingholdError, which it has counted."""
+        """Have the dispatcher admit the caller. Raises RingholdError, after counting it in the metrics."""
         try:
             self._dispatcher.admit(method, caller)
         except Exception as error:
@@ -233,7 +233,7 @@ class DirectConnection(asyncio.Protocol):
             self._flush_soon()
 
     def _flush_soon(self) -> None:
-        """After this iteration of the event loop, if other requests may end in it."""
+        """Flush now, or after this iteration of the event loop if other requests may end in it."""
         if self._will_flush:
             return
         if self._running:
@@ -265,7 +265,7 @@ class DirectConnection(asyncio.Protocol):
         self._loop.call_soon(self._flush)
 
     def check_times(self, now: float) -> None:
-        """Called every few seconds, instead of a timer for each frame."""
+        """Close the connection if it is stalled, idle or too old. Polled, to avoid a timer for each frame."""
         if self._has_progressed:
             self._has_progressed, self._progressed_at = False, now
         quiet_s = now - self._progressed_at

@@ -1,4 +1,4 @@
-"""The direct connections of a node: what they are told at their start, their one timer, and their end."""
+"""The server for direct connections: it creates them, checks their timeouts with one timer, and ends them."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,1 +1,4 @@
-"""The gRPC front: its two servers, the reception of messages, and the handlers that call the dispatcher."""
+"""The gRPC services. Start with services.py, whose handlers call the dispatcher.
+
+They run on the default server in ../http2, or on `grpc.aio`, which alone needs reception.py and its two limiters.
+"""

@@ -3,8 +3,8 @@
 gRPC keeps a message until its last byte has arrived, and does not tell its size before. But it lets a client send only
 a small window of a message that nobody has asked for. So the node asks for few at a time.
 
-A small message is complete at once. One that is not becomes *slow* after a moment, and makes room for the next, so that
-small requests never wait until large ones have crossed a slow network. If too many are slow, it is refused.
+A message is *young* at first, and a small one completes then. Otherwise it becomes *slow* and makes room for the next,
+so that small requests never wait for large ones on a slow network. If too many are slow, it is refused.
 """
 
 import asyncio
@@ -30,11 +30,11 @@ class Arrival(Protocol):
         """End the call, which drops what has arrived."""
 
     def caller(self) -> str:
-        """Who shares the limit."""
+        """The name under which the message is counted."""
 
 
 class Arrivals:
-    """At most `count_max` messages are young, and as many are slow.
+    """Admits incoming messages, so that at most `count_max` are young, and as many are slow.
 
     A message is slow after one to two times `young_s`, and is refused after `slow_s_max`. Callers with slow messages
     get only half of the room for young ones, so that the others keep their speed.
@@ -59,7 +59,7 @@ class Arrivals:
         return len(self._young) + len(self._slow)
 
     def begin(self, arrival: Arrival) -> None:
-        """Start or refuse it, now or later."""
+        """Start receiving a message, queue it, or refuse it."""
         if not self._slow and len(self._young) < self._count_max:
             self._start(arrival)
         else:
@@ -67,7 +67,7 @@ class Arrivals:
             self._start_waiting()
 
     def end(self, arrival: Arrival) -> None:
-        """The message has arrived, or never will. No effect on one that is waiting, or was refused."""
+        """Stop counting a message that has arrived, or never will. No effect on one that is queued or was refused."""
         if self._young.pop(arrival, None) is not None:
             self._young_of_slow_callers.discard(arrival)
         elif (slow := self._slow.pop(arrival, None)) is not None:

@@ -1,4 +1,4 @@
-"""Ends streams of clients when the requests that they have begun may be what fills the memory (P12).
+"""Ends clients' streams on `grpc.aio` when their half-sent requests may be what fills the memory (P12).
 
 A stream of watches waits for its next request for as long as it lasts, so `Arrivals` can't hold it to a few places.
 Meanwhile gRPC accepts a whole message, and tells nobody of one that is unfinished. Only the process's size shows it.
@@ -16,7 +16,7 @@ CHECK_INTERVAL_S = 0.025
 """Higher: the process grows for longer before it is noticed, by up to a gigabyte per second."""
 
 PAUSE_S = 0.5
-"""How long no more streams than the spared number may read, so that the size without them can be measured."""
+"""For this long only `spared_max` streams may read, so that the process's size without the others can be measured."""
 
 SHORT_RATIO = 0.75
 """The heaviest legal loads stay just below this share of the budget. The rest is for what arrives unnoticed."""

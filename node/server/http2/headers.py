@@ -16,7 +16,7 @@ Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
 Metadata: TypeAlias = Iterable[tuple[str, str | bytes]]
 
 FIELD_OVERHEAD_BYTES = 32
-"""RFC 9113, section 6.5.2."""
+"""What each field adds to the size of the headers (RFC 9113, section 6.5.2)."""
 
 TIMEOUT_UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 TIMEOUT_DIGITS_MAX = 19
@@ -68,7 +68,7 @@ def split_timeout(fields: Fields) -> tuple[Fields, float | None]:
 
 
 def parse_request(fields: Fields) -> RequestHeaders:
-    """Raises InvalidCall. A repeated header stays repeated in the metadata."""
+    """Parse the headers of a call. A repeated header stays repeated in the metadata. Raises InvalidCall."""
     named = dict(fields)
     if named.get(b":method") != b"POST":
         raise InvalidCall(grpc.StatusCode.INTERNAL, "this port serves gRPC, whose method is POST", http_status=405)

@@ -1,1 +1,1 @@
-"""What a node reports about itself and its requests: metrics, activity, slow requests and traces."""
+"""What a node reports about itself: metrics (start with metrics.py), activity, slow requests and traces."""

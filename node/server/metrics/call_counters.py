@@ -1,4 +1,4 @@
-"""What a node counts of the requests of clients, at all fronts."""
+"""The counters of client requests, across all interfaces."""
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
@@ -18,7 +18,7 @@ REASONS = frozenset(Reason)
 
 @dataclass(slots=True)
 class MethodCounters:
-    """`latency` has each unary request that was admitted, whether it has succeeded or not."""
+    """The counters of one method. `latency` includes every admitted unary request, also those that failed."""
 
     succeeded: int = 0
     latency: Histogram = field(default_factory=Histogram)
@@ -35,7 +35,7 @@ class CallCounters:
     direct_connections: int = 0
 
     def count_failure(self, method: str, reason: str) -> None:
-        """A reason that only another node knows counts as UNKNOWN, so that peers can't add series to the metrics."""
+        """Count a failure. An unknown reason counts as UNKNOWN, so that peers can't add series to the metrics."""
         self.failed[method, reason if reason in REASONS else Reason.UNKNOWN.value] += 1
 
     @property

@@ -32,7 +32,7 @@ class Family(NamedTuple):
 def family(
     kind: str, name: str, meaning: str, values: float | Histogram | Mapping[Any, Any], labels: Sequence[str] = ()
 ) -> Family:
-    """With `labels`, `values` has a value for each value of the label, or for each tuple of values of several."""
+    """Build a metric. With `labels`, `values` maps each label value, or each tuple of them, to a value."""
     if not isinstance(values, Mapping):
         values = {(): values}
     elif len(labels) == 1:

@@ -77,7 +77,7 @@ class NodeCollector:
         self._no_requests = dict.fromkeys(product((*METHODS, NO_METHOD), (OK, *ERROR_REASONS)), 0)
 
     async def collect(self) -> AsyncIterator[Family]:
-        """Other tasks get a turn between the sections (P8)."""
+        """Yield all metrics, and let other tasks run between the sections (P8)."""
         node, survey = self._node, ReplicaSurvey()
         if (topology := node.topology_store.current) is not None:
             survey = await survey_replicas(topology, node.replication, node.settings.node.id, self._clock)
@@ -357,7 +357,7 @@ class NodeCollector:
         yield gauge("ringhold_replica_differs", differs, suspects, labels=["partition", "replica", "keys"])
 
     def _backups(self, described: DescribeReply) -> Iterable[Family]:
-        """A time, from which Prometheus computes the age, because a node does not rely on its wall clock (P7)."""
+        """The backup metrics. They give times, not ages, because a node does not rely on its wall clock (P7)."""
         _, backup = last_backup(self._node.groups)
         completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
@@ -376,7 +376,7 @@ class NodeCollector:
 
 
 def prefix_label(prefix: bytes) -> str:
-    r"""A text that no other prefix has.
+    r"""A key prefix as a label value, which is distinct for every prefix.
 
     >>> prefix_label("Köln/".encode()), prefix_label(b"\xff"), prefix_label(rb"\xff")
     ('Köln/', '\\xff', '\\\\xff')

@@ -29,7 +29,7 @@ class MetricsPage:
         self._next_at = -inf
 
     async def text(self) -> bytes:
-        """The metrics as they are now or later."""
+        """The text of the metrics, collected no earlier than this call."""
         requested_at = self._clock.now()
         async with self._creating:
             if self._created_at < requested_at:

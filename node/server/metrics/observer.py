@@ -22,21 +22,21 @@ GAP_MAX = 256
 """A quiet node samples every request. A busy one aims at SAMPLES_PER_S, but samples at least one in GAP_MAX."""
 
 OPERATIONS_PER_SAMPLE_MAX = 4
-"""Of a batch or a transaction."""
+"""How many operations of a sampled batch or transaction are counted."""
 
 GOLDEN_RATIO = (5**0.5 - 1) / 2
-"""Its multiples are spread evenly without a period. With equal gaps, a client that cycles through its keys would seem
-to use only some of them."""
+"""Varies the gaps between samples: its multiples are spread evenly without a period. With equal gaps, a client that
+cycles through its keys would seem to use only some of them."""
 
 NOTED_SHARE = 0.1
-"""A read or command is divided into stages if it takes this share of the threshold."""
+"""A read or command is divided into stages if it takes this fraction of the threshold for slow requests."""
 
 SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn", f"{USAGE}/CountUsage"})
 """The pages of one backup, long counts, or the waits for one contended key, would displace all other slow requests."""
 
 
 class EndedRequest(NamedTuple):
-    """`message` is None if the request was refused before it was parsed. `reason` is "OK" for success."""
+    """A finished request. `message` is None if it was refused before parsing. `reason` is "OK" for success."""
 
     method: Method
     message: Any
@@ -65,12 +65,12 @@ class RequestObserver:
         self._sampled_at = -inf
         self._phase = 0.0
         self.peer_server: RequestServer = node.peer_service
-        """What must serve the requests of other nodes."""
+        """Serves the requests of other nodes. With tracing, it wraps the peer service."""
         if slow_s:
             self._timings.start(NOTED_SHARE * slow_s)
 
     def begin(self, method: Method, message: Any, caller: Caller, _deadline: float, _began_at: float) -> int:
-        """Sample a request. Returns which of the following ones is next, counted from 1."""
+        """Sample a request. Returns the number of requests until the next sample; 1 means the next request."""
         now = self._clock.now()
         since_s, self._sampled_at = now - self._sampled_at, now
         wanted = int(self._gap / (since_s * SAMPLES_PER_S)) if since_s > 0 else GAP_MAX
@@ -101,7 +101,7 @@ class RequestObserver:
         self._record_if_slow(ended, *self._stages_of(ended))
 
     def _stages_of(self, ended: EndedRequest) -> tuple[RequestStages, str]:
-        """With the name of the leader, if it is known."""
+        """The durations of a request's stages, and the name of the leader if it is known."""
         stages, leader = RequestStages(queue_s=ended.queue_s), ""
         rest_s = ended.duration_s - ended.queue_s
         if (timing := self._timings.take(ended.deadline)) is not None:
@@ -112,7 +112,7 @@ class RequestObserver:
         return stages, leader
 
     def _record_if_slow(self, ended: EndedRequest, stages: RequestStages, leader: str) -> None:
-        """The requests of operators wait for nodes that are down, and would hide those of programs."""
+        """Log a slow request. Operators' requests are left out: they wait for dead nodes, and would hide the others."""
         is_expected = ended.method.is_for_operators or ended.method.name in SLOW_ON_PURPOSE
         if ended.duration_s >= self._slow_s and not is_expected:
             slow = SlowRequest(
@@ -134,7 +134,7 @@ def operations_in(message: Any) -> Sequence[kv_pb2.Operation]:
 
 
 def first_key(message: Any) -> bytes:
-    """Empty if the request has none."""
+    """The truncated key of a request or of its first operation. Empty if it has none."""
     if (operations := operations_in(message)) and (kind := operations[0].WhichOneof("kind")):
         message = getattr(operations[0], kind)
     return bytes(getattr(message, "key", b"")[:KEY_BYTES_MAX])

@@ -27,7 +27,7 @@ HEADER_LENGTH_MAX = 512
 
 
 class TracingObserver(RequestObserver):
-    """Also makes a span of each request. So the dispatcher must pass all to it, and it picks the samples itself."""
+    """An observer that also makes a span of each request. It asks for every request, and picks the samples itself."""
 
     def __init__(self, *, node: RunningNode, tracer: Tracer, with_keys: bool) -> None:
         super().__init__(node)
@@ -74,7 +74,7 @@ class TracingObserver(RequestObserver):
         end_span(span, ended.reason)
 
     def _start_span(self, method: Method, caller: Caller, began_at: float) -> Span | None:
-        """None if the request is not sampled. The polling of operators and clients begins no trace."""
+        """Start a request's span; None if it is not sampled. Polling by operators and clients begins no trace."""
         headers = {
             name: value
             for name, value in caller.headers
@@ -96,7 +96,7 @@ class TracingObserver(RequestObserver):
 
 
 class TracedPeerService:
-    """Makes a span of each request for which a gateway has sent its own."""
+    """Wraps the peer service to make a span of each request that carries a gateway's `traceparent`."""
 
     def __init__(self, tracer: Tracer, service: RequestServer) -> None:
         self._tracer = tracer

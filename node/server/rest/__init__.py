@@ -1,1 +1,1 @@
-"""The data API over HTTP: each request is translated for the dispatcher. See docs/reference/rest.md."""
+"""The REST API. Start with api.py; routes.py lists the routes, and records.py has Set. See docs/reference/rest.md."""

@@ -92,7 +92,7 @@ async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
 
 
 async def merge_pages(call: RestCall, request: AggregateRequest, report: Report) -> None:
-    """All pages share the time limit of the call, because a part of an aggregate is no answer (P5)."""
+    """Merge all pages into `report` within the call's time limit, because a partial aggregate is no answer (P5)."""
     now = asyncio.get_running_loop().time
     timeout_s = call.timeout_s
     deadline = now() + timeout_s

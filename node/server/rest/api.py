@@ -1,6 +1,6 @@
 """Serves a request: finds its route, checks who sends it, receives its body, and sends the answer.
 
-The dispatcher applies the rights, limits and metrics of the route's method. This module adds only what HTTP needs.
+The dispatcher applies the permissions, limits and metrics of the route's method. This module adds only what HTTP needs.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ def is_rest(path: str) -> bool:
 
 
 class RestApi:
-    """With `needs_certificate`, clients without a certificate are refused, as on the gRPC port."""
+    """Serves all REST routes. With `needs_certificate`, it refuses clients without one, as the gRPC port does."""
 
     def __init__(
         self,

@@ -44,7 +44,7 @@ OUTCOMES: Mapping[int, Outcome] = {
 
 
 async def json_body(call: RestCall, model: type[Model]) -> Model:
-    """Decoding can't be sliced, so large bodies take turns (P8)."""
+    """Decode the body. Decoding can't be sliced, so a large body first waits for its turn (P8)."""
     if len(call.body) > SMALL_BODY_BYTES_MAX:
         await next_slice()
     return decode_json(call.body, model, "the body")

@@ -1,4 +1,4 @@
-"""What a route is, and the HTTP request through which its handler calls the dispatcher."""
+"""`Route` describes a REST route. `RestCall` is one HTTP request, through which its handler calls the dispatcher."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -38,7 +38,7 @@ def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) ->
 
 
 class RestCall:
-    """`headers` are those of the response so far. `held` gives back the room of the body, or of the last response."""
+    """One HTTP request. `headers` are for the response. `held` releases the memory of the body or last response."""
 
     caller: Caller
     _method: Method
@@ -57,13 +57,13 @@ class RestCall:
         self._dispatcher = dispatcher
 
     def admit(self, method: Method) -> None:
-        """Comes before the body is received, and before `run` and `watch`. Raises RingholdError."""
+        """Identify the caller. Call it before `receive`, `run` and `watch`. Raises RingholdError."""
         self._method, self.caller = method, http_caller(self.request, self.request_headers)
         self.caller.session_id = self.session_id
         self._dispatcher.admit(method, self.caller)
 
     async def run(self, request: Message) -> Any:
-        """The response of the route's method. Raises RingholdError."""
+        """Call the route's method through the dispatcher, and return its response. Raises RingholdError."""
         self.release()
         try:
             response = await self._dispatcher.call(self._method, request, self.caller, self.timeout_s)
@@ -88,7 +88,7 @@ class RestCall:
             await call.run(requests(), write, encoded=False)
 
     async def receive(self, reason: Reason, what: str, bytes_max: int) -> bytes:
-        """The body. Until a method is called, it counts like an answer that is not read. Raises RingholdError."""
+        """Read the body. Until a method is called, it counts like an unread answer. Raises RingholdError."""
         request = self.request
         announced = request.content_length
         if announced is not None and announced > bytes_max:
@@ -138,7 +138,7 @@ class RestCall:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`rpc` is the method of `service` whose rights and limits apply. A route without one has no data of users.
+    """A REST route. The permissions and limits of the method `rpc` of `service` apply; without one it has no user data.
 
     The handler translates its parameters, runs the method, and translates the response. It raises RingholdError. Its
     annotations and its docstring go into api/openapi.json, and so do the `headers` of its response. `body` is the

@@ -19,7 +19,7 @@ FilterText = Annotated[str, Meta(description='Select the records that match JSON
 
 
 class CriteriaParameters(PageParameters, kw_only=True):
-    """All but the filter, which stands in the URL of a GET and in the body of a POST."""
+    """The criteria except for the filter, which is in the URL of a GET and in the body of a POST."""
 
     prefix: Annotated[str, Meta(description="Select only the keys that begin with this.")] = ""
     hash_tag: (
@@ -49,19 +49,19 @@ else:  # a struct can inherit fields from only one base
 
 
 def criteria_of_parameters(given: CriteriaParameters, wanted: bytes) -> Criteria:
-    """Raises InvalidRequest."""
+    """The criteria in a URL, with `wanted` as the filter. Raises InvalidRequest."""
     tag = None if given.hash_tag is None else raw_bytes(given.hash_tag)
     return _criteria(wanted, raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
 
 
 def criteria_of_body(body: CriteriaJson) -> Criteria:
-    """Raises InvalidRequest."""
+    """The criteria in a request body. Raises InvalidRequest."""
     tag = None if body.hash_tag is None else parse_bytes(body.hash_tag)
     return _criteria(bytes(body.filter), parse_bytes(body.prefix), tag, allow_scan=body.allow_scan)
 
 
 def _criteria(wanted: bytes, prefix: bytes, hash_tag: bytes | None, *, allow_scan: bool) -> Criteria:
-    """An empty filter or tag is often a variable that was not set, and it would select all."""
+    """Build criteria. An empty filter or tag is refused: it is often an unset variable, and would select everything."""
     if not wanted:
         raise invalid_filter("the filter is empty; {} matches all records")
     if hash_tag == b"":

@@ -111,7 +111,7 @@ async def send_events(
 
 
 def watch_request(given: WatchParameters) -> kv_pb2.WatchRequest:
-    """Without a key, a prefix and an index it selects all keys."""
+    """The watch that the parameters describe. Without a key, a prefix or an index, it selects all keys."""
     entry = None
     leading = [] if given.leading is None else decode_json(raw_bytes(given.leading), LeadingValues, "leading")
     fields = [None if each is None else encode_index_value(json_value(each)) for each in leading]
@@ -148,7 +148,7 @@ def problem_event(error: RingholdError) -> bytes:
 
 
 def retry_response(call: RestCall, error: RingholdError) -> web.Response | None:
-    """A stream that only reports a passing error, if the caller is an EventSource: any status but 200 closes that."""
+    """A stream that reports a transient error to an EventSource, which would not retry after a status but 200."""
     headers = call.request.headers
     is_passing = problem_json(error).status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
     if not is_passing or headers.get("Accept") != EVENTS_TYPE:

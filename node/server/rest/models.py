@@ -30,7 +30,7 @@ FoundValue: TypeAlias = Written | list[Written | None]
 
 
 class RequestModel(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A misspelt field is an error: it might have been a condition."""
+    """The base of request bodies. An unknown field is an error, because it might be a misspelt condition."""
 
 
 def field_definitions(model: type[Struct]) -> list[tuple[str, object, object]]:
@@ -46,7 +46,7 @@ def field_definitions(model: type[Struct]) -> list[tuple[str, object, object]]:
 
 
 class AnswerModel(Struct, kw_only=True, omit_defaults=True):
-    """Fields that have their default are left out."""
+    """The base of response bodies. Fields that have their default are left out."""
 
 
 class ReadModel(AnswerModel, kw_only=True):
@@ -90,7 +90,7 @@ def keyed_record_json(key: bytes, record: kv_pb2.Record | kv_pb2.GetResponse) ->
 
 
 def age_fields(read: kv_pb2.Header | kv_pb2.ScanResponse | kv_pb2.GetByIndexResponse) -> dict[str, Any]:
-    """Those of a `ReadModel`. `behind_ms` is null if it is unknown."""
+    """The fields of a `ReadModel`, which mark a stale read. `behind_ms` is null if it is unknown."""
     return {"stale": True, "behind_ms": read.behind_ms if read.HasField("behind_ms") else None} if read.stale else {}
 
 

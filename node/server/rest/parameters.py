@@ -32,7 +32,7 @@ ValueType: TypeAlias = Annotated[TypeName, Meta(description="The type of the ind
 
 
 class Parameters(Struct, kw_only=True):
-    """Those of every route that reads or changes data."""
+    """The parameters of every route that reads or changes data."""
 
     timeout: Annotated[
         str,

@@ -35,7 +35,7 @@ class Parameter:
     is_required: bool
 
     def value_of(self, text: str) -> object:
-        """The value in a text. Raises InvalidRequest."""
+        """Convert the parameter's string to its type. Raises InvalidRequest."""
         if self.kind is str:
             return text
         if self.kind is int and INTEGER.fullmatch(text):
@@ -77,7 +77,7 @@ class ParameterParser:
         self._in_headers = {each.name.lower(): each for each in self.parameters if each.place == "header"}
 
     def parse(self, path_part: str, query: str, headers: Iterable[tuple[str, str]]) -> Any:
-        """`path_part` and `query` are as they were sent, and header names in lower case. Raises InvalidRequest.
+        """Parse a request's parameters from its raw path and query, and its lower-cased headers. Raises InvalidRequest.
 
         An unknown parameter is an error, because ignoring a misspelt condition or prefix could destroy data.
         """

@@ -55,7 +55,7 @@ def malformed(message: str) -> InvalidRequest:
 
 
 def problem_json(error: RingholdError) -> ProblemJson:
-    """The type is `about:blank` and the title that of the status, because `reason` identifies the error."""
+    """An error as problem details. `reason` identifies it, so the type is `about:blank` and the title is generic."""
     status = STATUS_BY_REASON.get(error.reason) or STATUS_BY_CODE[code_of(error)]
     detail = error.message.encode(errors="backslashreplace").decode()  # it may quote bytes that are not UTF-8
     return ProblemJson(

@@ -91,7 +91,7 @@ Inexact: TypeAlias = Annotated[
 
 
 def is_inexact(page: Message) -> bool:
-    """Counts in the order of keys have no such field."""
+    """Whether a page's count may be inexact. Counts in key order have no such field."""
     return getattr(page, "inexact", False)
 
 
@@ -299,7 +299,7 @@ def filter_of(where: FilterJson) -> kv_pb2.IndexFilter:
 
 
 def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
-    """What a query, and a count or a deletion of its matches have in common."""
+    """The index query in the parameters, for finding, counting or deleting its matches."""
     filters = [] if given.where is None else decode_json(raw_bytes(given.where), Filters, "where")
     if given.type is not None and given.prefix is not None:
         raise InvalidRequest(Reason.QUERY_INVALID, "a prefix has no type")

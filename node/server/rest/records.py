@@ -149,7 +149,7 @@ def record_headers(record: kv_pb2.GetResponse, index_bytes_max: float) -> list[t
         name, typed = quote(entry.name), typed_text(entry.value)
         entries.append((TYPED_INDEX, f"{name}={':'.join(typed)}") if typed else (INDEX, f"{name}={quote(entry.value)}"))
     if sum(len(f"{name}: {value}\r\n") for name, value in entries) > index_bytes_max:
-        # Not a valid entry, so that a program that copies the record by its headers can't drop the entries unnoticed.
+        # Not a valid entry, so that a client that copies the record by its headers can't drop the entries unnoticed.
         return [*headers, (INDEX, "omitted")]
     return headers + entries
 
@@ -188,7 +188,7 @@ def request_id_of(text: str) -> bytes:
 
 
 def anchor_missing(where: str) -> InvalidRequest:
-    """Only with an anchor is a repetition after five minutes refused, and not applied again."""
+    """The error for a request id without an anchor. Without one, a retry after five minutes could be applied twice."""
     message = f"with {REQUEST_ID}, {where} is required. Take it from an earlier answer for the key, even a 404"
     return InvalidRequest(Reason.ANCHOR_INVALID, message)
 
@@ -230,12 +230,12 @@ class MutationModel(OperationModel, kw_only=True):
 
 
 def wrapped(fields: Fields, *, needed: bool) -> Fields:
-    """Makes earlier releases refuse a request with a field that they would ignore. See `Condition` in kv.proto."""
+    """Wrap the condition, so that earlier releases refuse a field that they would ignore. See kv.proto, `Condition`."""
     return {**fields, "condition": {"wrapped": fields["condition"] or {}}} if needed else fields
 
 
 def ttl_ms(text: str) -> int:
-    """0 for a record that does not expire.
+    """Parse a TTL. It is 0 for a record that does not expire.
 
     >>> ttl_ms("1m30s"), ttl_ms("never")
     (90000, 0)
@@ -394,7 +394,7 @@ def entries_in(header: str) -> Iterator[tuple[str, str]]:
 
 
 def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> list[kv_pb2.IndexEntry]:
-    """Stops after one entry too many, for which the gateway refuses the mutation."""
+    """Encode index entries, up to one more than the limit, so that the gateway refuses the mutation."""
     some = islice(entries, limits.index_entries_max + 1)
     return [kv_pb2.IndexEntry(name=name, value=encode_index_value(value)) for name, value in some]
 
@@ -509,7 +509,7 @@ class PatchJson(MutationWithChanges, kw_only=True, tag="patch"):
 
 
 def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
-    """The paths are sorted, because all attempts must have the same fingerprint (P3)."""
+    """The edits of a patch. Paths are sorted, because all attempts must have the same fingerprint (P3)."""
     new_ttl_ms = None if changes.keep_ttl else milliseconds(changes.ttl_s)
     edits = kv_pb2.Edits(merge=bytes(changes.merge), new_ttl_ms=new_ttl_ms)
     for kind in NAMED_KINDS:
@@ -521,7 +521,7 @@ def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
 
 
 def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
-    """Those of a PatchRequest. A merge with sums of numbers keeps the form of feature level 2."""
+    """The fields of a PatchRequest. A merge with sums of numbers keeps the form of feature level 2."""
     edits = edits_of(changes)
     fields: Fields = {"ttl_ms": milliseconds(changes.ttl_s) if changes.keep_ttl else 0}
     has_edits = any(each.kind != kv_pb2.EDIT_KIND_ADD or each.operand.startswith(b'"') for each in edits.fields)

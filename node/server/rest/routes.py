@@ -1,4 +1,4 @@
-"""All routes, and the two that describe them. The others stand with their parameters and models, by subject."""
+"""The list of all REST routes, and the two that describe the API. The others are defined in modules by subject."""
 
 from functools import cache
 from importlib.resources import files

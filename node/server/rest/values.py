@@ -1,4 +1,4 @@
-"""Reads the texts, index values and JSON in a request. All functions raise InvalidRequest."""
+"""Reads the strings, index values and JSON in a request. All functions raise InvalidRequest."""
 
 import re
 from typing import Any, TypeVar
@@ -74,7 +74,7 @@ def json_value(value: WrittenIndexValue) -> IndexValue:
 
 
 def parameter_value(text: str, kind: TypeName | None) -> IndexValue:
-    """An index value in a query parameter. It is a text if it can be one, so that its range has only texts."""
+    """An index value in a query parameter. It is a string if possible, so that a range of it matches only strings."""
     if kind is not None:
         return typed_value(kind, text)
     try:
@@ -84,7 +84,7 @@ def parameter_value(text: str, kind: TypeName | None) -> IndexValue:
 
 
 def only_one(choices: Fields, reason: str, names: str) -> Fields:
-    """The one of `choices` that is not None. Empty if all are."""
+    """The entry of `choices` that is not None, or no entry. Raises InvalidRequest if there are several."""
     given = {name: value for name, value in choices.items() if value is not None}
     if len(given) > 1:
         raise InvalidRequest(reason, f"give only one of {names}")

@@ -1,4 +1,4 @@
-"""Users, roles and tokens."""
+"""The page that lists and changes users, roles and tokens."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ ROWS_MAX = 200
 
 
 async def list_access(visit: Visit, created_token: str = "") -> RenderedPage:
-    """Only names that contain the field `find` are listed, and of these the first."""
+    """List the first ROWS_MAX users, roles and tokens whose names contain the form field `find`."""
     answer, part = await visit.run(auth_pb2.ListAccessRequest()), visit.text("find")
     users = [user for user in answer.users if part in user.name]
     roles = [role for role in answer.roles if part in role.name]
@@ -42,7 +42,7 @@ async def list_access(visit: Visit, created_token: str = "") -> RenderedPage:
 
 
 def typed_operation(visit: Visit, token: str) -> AccessOperation:
-    """Raises InvalidAccessRules, InvalidRequest and UsageError."""
+    """The change that was entered in the form. Raises InvalidAccessRules, InvalidRequest and UsageError."""
     name = visit.text("name").strip()
     match visit.text("action"):
         case "put_user":

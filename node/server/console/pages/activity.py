@@ -1,4 +1,4 @@
-"""What the nodes are busy with: the numbers for the plots, slow requests, hot keys and heavy callers."""
+"""The activity page: the numbers for the plots, slow requests, hot keys and heavy callers."""
 
 from typing import Final
 

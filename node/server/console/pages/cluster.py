@@ -1,4 +1,4 @@
-"""The overview, the ring with its nodes, and the changes of nodes."""
+"""The pages about the cluster: the overview, the ring with its nodes, and the plan of a change to a node."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -37,12 +37,12 @@ EFFECTS: Final = {
     "recommission": "The decommission is cancelled, and the node becomes a normal one again.",
     "remove": "The replicas of the dead node are rebuilt on other nodes. It can never come back.",
 }
-"""By the field of ClusterOperation."""
+"""The explanation of each action, by its field in ClusterOperation."""
 
 
 @dataclass(frozen=True, slots=True)
 class ShownCluster:
-    """`status` has only the first moves and copies, waiting ones last. `colours` has a CSS class by node name."""
+    """The status for a page, cut to the first moves and snapshot transfers. `colours` has a CSS class by node name."""
 
     status: ClusterStatus
     move_count: int
@@ -121,7 +121,7 @@ def effects_of(answer: cluster_pb2.ChangeResponse) -> str:
 
 
 async def change_node(visit: Visit) -> RenderedPage | web.Response:
-    """Makes the change unless its plan is outdated. Then the page has the new one."""
+    """Make the confirmed change. If its plan is outdated, show the new plan instead."""
     answer = await visit.run(change_request(visit, dry_run=True))
     if answer.epoch != visit.number("epoch") and effects_of(answer) != visit.text("effects"):
         visit.error = error_for(

@@ -1,4 +1,4 @@
-"""Queries by a filter, for which the cluster chooses the index."""
+"""The page that queries by a filter, for which the cluster chooses the index."""
 
 import json
 from typing import Final
@@ -12,14 +12,14 @@ from ..visit import PageRoute, RenderedPage, Visit, page
 from .tables import ROWS_MAX, asked_of, table_of
 
 COUNTED_PAGES_MAX = 40
-"""A page of a count covers tens of thousands of records. After so many pages, the number is shown as a lower bound."""
+"""A page of a count covers tens of thousands of records. After this many pages, the count is a lower bound."""
 
 EMPTY_PAGES_MAX = 20
-"""A page ends when the nodes have examined enough, also without a match. So many are skipped for the reader."""
+"""A page ends when the nodes have examined enough, also without a match. Up to this many are skipped."""
 
 
 def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
-    """The filter goes to the gateway as it was typed, so its numbers keep their digits."""
+    """The criteria in the form. The filter is passed on as it was entered, so its numbers keep their digits."""
     return queries_pb2.Criteria(
         filter=visit.text("filter").strip(), prefix=visit.key("prefix"), allow_scan=bool(visit.text("allow_scan"))
     )
@@ -41,7 +41,7 @@ async def counted(visit: Visit) -> tuple[int, str]:
 
 
 async def page_with_matches(visit: Visit, request: queries_pb2.QueryRequest) -> queries_pb2.QueryResponse:
-    """Goes on in the direction of the link that was followed. The figures of the plan include the empty pages."""
+    """Run a query, skipping empty pages in the direction of the followed link. The plan's figures include them."""
     answer: queries_pb2.QueryResponse = await visit.run(request)
     for _ in range(EMPTY_PAGES_MAX):
         request.page_token = answer.previous_page_token if visit.text("back") else answer.next_page_token
@@ -76,7 +76,7 @@ async def matches(visit: Visit) -> RenderedPage:
 
 
 async def find(visit: Visit) -> RenderedPage:
-    """Without any field it shows only the form, with a prefix that the user may read."""
+    """Show the filter's matches. A first visit gets only the form, with a prefix that the user may read."""
     if not visit.fields:
         visit.fields = {"prefix": key_text(min(visit.prefixes("read"), default=b""))}
         return page("filter", answer=None, asked={}, needed_fields="")

@@ -1,4 +1,4 @@
-"""Queries of indexes, and the declared indexes with their builds."""
+"""The pages that query an index, and that list, create, rebuild and drop declared indexes."""
 
 from collections.abc import Sequence
 from itertools import takewhile
@@ -26,7 +26,7 @@ CONDITIONS_MAX = 32
 
 
 async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
-    """Those that the user may see. At feature level 1 there are only explicit indexes."""
+    """The declared indexes that the user may see. Feature level 1 has none."""
     try:
         answer: indexes_pb2.ListDefinitionsResponse = await visit.run(
             indexes_pb2.ListDefinitionsRequest(reads_filters=True)
@@ -47,7 +47,7 @@ def typed_index_value(visit: Visit, name: str) -> IndexValue | None:
 
 
 def typed_fields(visit: Visit) -> list[IndexValue]:
-    """The values in the boxes of a compound index. As `1` stands for the text and the number, they need no types."""
+    """The values in the boxes of a compound index. As `1` stands for the string and the number, they need no types."""
     values = [typed_index_value(visit, f"field{number}") for number in range(1, FIELDS_MAX + 1)]
     filled = list(takewhile(lambda value: value is not None, values))
     if any(value is not None for value in values[len(filled) :]):
@@ -56,7 +56,7 @@ def typed_fields(visit: Visit) -> list[IndexValue]:
 
 
 def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
-    """The fields mean what the options of `ringhold find` do. Raises InvalidRequest and UsageError."""
+    """The query in the form, whose fields match the options of `ringhold find`. Raises InvalidRequest, UsageError."""
     equals, start, end = (typed_index_value(visit, name) for name in ("equals", "from", "to"))
     prefix = visit.key("prefix") or None
     if (equals is not None) + (prefix is not None) + ((start, end) != (None, None)) > 1:

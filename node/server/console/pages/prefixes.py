@@ -22,7 +22,7 @@ AGE_S_MAX = 86_400
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """One line of the tree. `name` is what its prefix adds to that of the line above it in the tree."""
+    """One line of the tree. `name` is what its prefix adds to its parent's."""
 
     depth: int
     name: bytes
@@ -42,7 +42,7 @@ class Rest:
 
 @dataclass(frozen=True, slots=True)
 class PrefixTree:
-    """`ancestors` are the prefixes above the first line. Without an `answer` there is an `error`."""
+    """The tree as the page shows it. `ancestors` are the prefixes above its root. It has `answer` or `error`."""
 
     ancestors: Sequence[bytes]
     age_s: int
@@ -61,7 +61,7 @@ def parent_of(prefix: bytes) -> bytes:
 
 
 def ancestors_of(prefix: bytes) -> list[bytes]:
-    """The nearest ones, and that of all keys, from the top."""
+    """The empty prefix and the nearest ancestors of a prefix, from the top down."""
     found: list[bytes] = []
     while prefix:
         prefix = parent_of(prefix) if len(found) < ANCESTORS_MAX else b""
@@ -74,7 +74,7 @@ def size_of(usage: usage_pb2.PrefixUsage) -> int:
 
 
 def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iterator[Branch | Rest]:
-    """In the order of keys, so that a line keeps its place when sizes change."""
+    """The lines for a prefix's children, in key order, so that a line keeps its place when sizes change."""
     for child in sorted(usage.children, key=lambda each: each.prefix):
         yield Branch(depth, child.prefix.removeprefix(usage.prefix), child, is_open=child.prefix == opened)
         if child.prefix == opened:
@@ -85,7 +85,7 @@ def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iter
 
 
 async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
-    """Those that the user may see."""
+    """The quotas that the user may see."""
     try:
         answer: usage_pb2.ListQuotasResponse = await visit.run(usage_pb2.ListQuotasRequest())
     except Unsupported:

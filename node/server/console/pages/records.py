@@ -1,4 +1,4 @@
-"""Scanning, reading, editing and deleting records."""
+"""The pages that scan, show, edit and delete records."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -36,7 +36,7 @@ ENTRIES_SHOWN_MAX = 64
 
 
 async def scan(visit: Visit) -> RenderedPage:
-    """Without a prefix, it begins with keys that the user may read."""
+    """Show a page of records. The default prefix is one that the user may read."""
     if "prefix" not in visit.fields:
         visit.fields = {**visit.fields, "prefix": key_text(min(visit.prefixes("read"), default=b""))}
     with visit.showing_errors():
@@ -102,7 +102,7 @@ async def edit(visit: Visit) -> RenderedPage:
 
 
 async def save(visit: Visit) -> RenderedPage | web.Response:
-    """After an error, the form returns with what was typed. After a conflict, it can replace the newer version."""
+    """Save the edited record. After an error the form returns as entered; after a conflict it offers to overwrite."""
     version = visit.number("version")
     problem = None
     with visit.showing_errors():
@@ -139,13 +139,13 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
 
 
 async def is_stored(visit: Visit, value: bytes) -> bool:
-    """A value that was broken before is no typo, and must not keep its user from changing the TTL."""
+    """Whether the record already has this value. Then broken JSON is no typo, and must not block a change of TTL."""
     record = await stored_record(visit) if visit.number("version") else None
     return record is not None and record.value == value
 
 
 def why_broken(notation: Notation, value: bytes) -> Sliced[str | None]:
-    """Where a value that is meant as JSON is broken. Without an index, nothing else would notice a typo."""
+    """The syntax error in a value that is meant as JSON, if any. Without an index, nothing else would notice it."""
     if not (notation in SPACE_OF_JSON or begins_like_object(value)) or is_too_deep(value):
         return None
     yield len(value)
@@ -159,7 +159,7 @@ def why_broken(notation: Notation, value: bytes) -> Sliced[str | None]:
 
 
 def typed_ttl_ms(text: str) -> int | None:
-    """None keeps the TTL, and 0 removes it. Raises InvalidRequest."""
+    """The TTL in the form: None keeps the present one, and 0 removes it. Raises InvalidRequest."""
     return ceil((parse_ttl(text) or timedelta()) / timedelta(milliseconds=1)) if text else None
 
 

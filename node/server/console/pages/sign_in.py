@@ -18,7 +18,7 @@ OWN_ADDRESS = re.compile(rf"{CONSOLE_PREFIX}(?!sign-)[a-z/-]*(\?[!-~]*)?")
 
 
 def form(visit: Visit) -> RenderedPage:
-    """It stands in for any page that needs a user, and leads back to it."""
+    """The sign-in form. It replaces any page that needs a user, and leads back to that page."""
     request = visit.call.request
     if request.method == "GET" and not visit.cookie:
         visit.error = None  # nothing has gone wrong at a first visit
@@ -46,14 +46,14 @@ async def sign_in(visit: Visit) -> RenderedPage | web.Response:
 
 
 async def sign_out(visit: Visit) -> web.Response:
-    """The browser loses its cookie in any case, because its user may walk away. The next page says what else holds."""
+    """End the session. The cookie is deleted even if that fails, and the next page says whether copies still work."""
     response = visit.redirect(link("sign-in", ended=await end_session(visit)))
     response.del_cookie(visit.cookie_name, path=CONSOLE_PREFIX)
     return response
 
 
 async def end_session(visit: Visit) -> str:
-    """Returns where a copy of the cookie has stopped working, as templates/sign_in.html names it."""
+    """Revoke the session. Returns where copies of its cookie no longer work, as a key of templates/sign_in.html."""
     try:
         visit.identify()
         if visit.permissions is None or not visit.call.session_id:

@@ -11,7 +11,7 @@ ROWS_MAX = 50
 
 
 async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
-    """The field `columns` has names of members, and `stored` asks for none. Raises InvalidRequest."""
+    """The table for a page. The form field `columns` chooses JSON members; `stored` shows raw values instead."""
     if visit.text("stored"):
         return plain_table(records)
     names = [name for each in visit.text("columns").split(",") if (name := each.strip())]
@@ -21,5 +21,5 @@ async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) 
 
 
 def asked_of(visit: Visit) -> dict[str, str]:
-    """The fields that lead to the first page."""
+    """The form fields that define the query, without those for paging. They make the link to its first page."""
     return {name: text for name, text in visit.fields.items() if name not in ("page", "back", "done", "age", "count")}

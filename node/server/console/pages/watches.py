@@ -12,7 +12,7 @@ from ..visit import METHOD_BY_REQUEST, PageRoute, RenderedPage, Visit, link, pag
 
 
 async def watch_page(visit: Visit) -> RenderedPage:
-    """Without a prefix, it begins with keys that the user may watch."""
+    """Show the watch page. The default prefix is one that the user may watch."""
     if "prefix" not in visit.fields:
         visit.fields = {**visit.fields, "prefix": key_text(min(visit.prefixes("watch"), default=b""))}
     visit.key("prefix")  # a wrong escape is an error of the page, not of its stream
@@ -20,7 +20,7 @@ async def watch_page(visit: Visit) -> RenderedPage:
 
 
 def change_row(change: kv_pb2.Change) -> dict[str, object]:
-    """A long key is cut and gets no link, so that each change costs little (P12)."""
+    """A change as static/watch.js shows it. A long key is cut and gets no link, to keep each change cheap (P12)."""
     is_long = len(change.key) > SUMMARY_CHARACTERS_MAX
     key = summary(change.key) if is_long else key_text(change.key)
     return {
@@ -33,7 +33,7 @@ def change_row(change: kv_pb2.Change) -> dict[str, object]:
 
 
 async def watch_events(visit: Visit) -> web.StreamResponse:
-    """An EventSource can't read the body of an error, so each error is an event, also that of an unknown user."""
+    """Stream the changes. Every error is sent as an event, because an EventSource can't read an error's body."""
     call = visit.call
     prefix = visit.key("prefix").decode(errors="surrogateescape")
     last_event_id = call.request.headers.get("Last-Event-ID", "")
