@@ -140,7 +140,7 @@ def default_budget_bytes(root: Path = Path("/")) -> int:
 
 def cgroup_limits(root: Path) -> Iterator[int]:
     """The memory limits of this process's cgroup and of those above it, in both versions. None on other systems."""
-    for folder in cgroup_folders(root, "memory"):
+    for folder in cgroup_directories(root, "memory"):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             with suppress(OSError, ValueError):  # no such cgroup here, the other version, or "max"
                 yield int((folder / name).read_text())
@@ -148,7 +148,7 @@ def cgroup_limits(root: Path) -> Iterator[int]:
 
 def cgroup_quotas(root: Path) -> Iterator[int]:
     """The CPU quotas of this process's cgroup and of those above it, in whole cores."""
-    for folder in cgroup_folders(root, "cpu"):
+    for folder in cgroup_directories(root, "cpu"):
         for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
             with suppress(OSError, ValueError):  # the other version of cgroups, or "max"
                 quota_us, period_us = map(int, " ".join((folder / name).read_text() for name in names).split())
@@ -156,7 +156,7 @@ def cgroup_quotas(root: Path) -> Iterator[int]:
                     yield quota_us // period_us
 
 
-def cgroup_folders(root: Path, controller: str) -> Iterator[Path]:
+def cgroup_directories(root: Path, controller: str) -> Iterator[Path]:
     """The directories that may have a controller's limits for this process.
 
     In a container, the mounted directory may be its own cgroup, whatever the path says. So all parents are tried.

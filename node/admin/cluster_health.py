@@ -209,7 +209,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from node_problems(report)
     yield from replica_problems(report)
     yield from lag_problems(report)
-    yield from copy_problems(report)
+    yield from transfer_problems(report)
     yield from healing_problems(report)
     yield from move_problems(report)
     yield from transaction_problems(report)
@@ -218,7 +218,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from failed_index_problems(report)
     yield from restore_problems(report)
     yield from mode_problems(report)
-    yield from instant_problems(report)
+    yield from abandoned_snapshot_problems(report)
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
         yield (
             HEALTHY,
@@ -267,7 +267,7 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
         wait = counted(names, "new node waits", "new nodes wait")
         yield DEGRADED, "NAME_TAKEN", f"{wait} for the place of another one with the same name: {listed(names)}"
     yield from disk_problems(report)
-    yield from sick_disk_problems(report)
+    yield from slow_disk_problems(report)
     yield from leadership_problems(report)
 
 
@@ -304,7 +304,7 @@ def disk_problems(report: ClusterReport) -> Iterator[Problem]:
         yield DEGRADED, "DISK_FULL", full
 
 
-def sick_disk_problems(report: ClusterReport) -> Iterator[Problem]:
+def slow_disk_problems(report: ClusterReport) -> Iterator[Problem]:
     """Stalled and slow disks. A stalled node stops degrading the cluster once it is vacated, as a dead node does."""
     nodes = [node for node in report.topology.nodes if node.state is not NodeState.REMOVED]
     if stalled := [node for node in nodes if node.id in report.stalled]:
@@ -355,7 +355,7 @@ def lag_problems(report: ClusterReport) -> Iterator[Problem]:
         yield DEGRADED, "CATCHING_UP", f"{counted(names, 'node is', 'nodes are')} catching up: {listed(names)}"
 
 
-def copy_problems(report: ClusterReport) -> Iterator[Problem]:
+def transfer_problems(report: ClusterReport) -> Iterator[Problem]:
     """Stalled snapshot transfers. A stalled move is healthy: no replica is missing, and an upgrade may end it."""
     stalled = [(node, copy) for (node, _), copy in report.copies.items() if copy.is_stalled]
     if stalled:
@@ -443,7 +443,7 @@ def mode_problems(report: ClusterReport) -> Iterator[Problem]:
         yield DEGRADED, "FROZEN", f"this cluster is frozen: {refused}"
 
 
-def instant_problems(report: ClusterReport) -> Iterator[Problem]:
+def abandoned_snapshot_problems(report: ClusterReport) -> Iterator[Problem]:
     """Abandoned consistent snapshots. The cluster stays healthy, because they only take space, and expire."""
     instants = [instant for each in report.descriptions.values() for instant in each.abandoned_instants]
     if instants:

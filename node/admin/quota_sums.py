@@ -38,7 +38,7 @@ class QuotaUse(NamedTuple):
 
 
 @dataclass(slots=True)
-class Figures:
+class PrefixCounts:
     """The usage of one prefix, by group. `counted_at` has only the groups whose counts were complete."""
 
     used_bytes: dict[int, int] = field(default_factory=dict)
@@ -64,7 +64,7 @@ class QuotaSums:
         self._replication = replication
         self._router = router
         self.quotas: tuple[Quota, ...] = ()
-        self._figures: dict[bytes, Figures] = {}
+        self._figures: dict[bytes, PrefixCounts] = {}
         self._have_changed = asyncio.Event()
         self._round = asyncio.Lock()
         self._round_ended_at: float | None = None
@@ -73,7 +73,7 @@ class QuotaSums:
         """Adopt the quotas of a new topology. A changed limit applies at once, because the counts are kept."""
         if topology.quotas != self.quotas:
             self.quotas = topology.quotas
-            self._figures = {each.prefix: self._figures.get(each.prefix) or Figures() for each in self.quotas}
+            self._figures = {each.prefix: self._figures.get(each.prefix) or PrefixCounts() for each in self.quotas}
             self._replication.tallies.set_prefixes(self._figures)
             self._round_ended_at = None
             self._have_changed.set()

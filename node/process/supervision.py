@@ -102,7 +102,7 @@ def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
 
 
 @dataclass(slots=True)
-class Child:
+class SupervisedProcess:
     """One of the processes, across its restarts."""
 
     number: int
@@ -123,7 +123,7 @@ class MachineSupervisor:
     def __init__(self, *, machine: NodeConfig, count: int, given: tuple[str, ...]) -> None:
         self._machine = machine
         self._given = given
-        self._children = [Child(number) for number in range(1, count + 1)]
+        self._children = [SupervisedProcess(number) for number in range(1, count + 1)]
         self._signals = StopSignals()
         self._log = get_logger("supervisor")
         self._told_first: str | None = None
@@ -146,7 +146,7 @@ class MachineSupervisor:
         """Whether the stop may be a decommission. A process that missed it would stay behind as a dead member."""
         return self._machine.on_sigterm != "restart" and not self._signals.immediate.is_set()
 
-    async def _keep_running(self, child: Child) -> None:
+    async def _keep_running(self, child: SupervisedProcess) -> None:
         loop = asyncio.get_running_loop()
         delay_s = RESTART_DELAY_S_MIN
         starts_to_leave = 0
@@ -177,14 +177,14 @@ class MachineSupervisor:
                     await self._wait_until(lambda: False)
             delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
 
-    def _must_start_to_leave(self, child: Child, starts: int) -> bool:
+    def _must_start_to_leave(self, child: SupervisedProcess, starts: int) -> bool:
         return self._may_leave and starts < STARTS_TO_LEAVE_MAX and self._is_member(child)
 
-    def _is_member(self, child: Child) -> bool:
+    def _is_member(self, child: SupervisedProcess) -> bool:
         identity = self._identity(child)
         return identity is not None and bool(identity.cluster_id) and not identity.left
 
-    async def _wait_for_turn(self, child: Child) -> None:
+    async def _wait_for_turn(self, child: SupervisedProcess) -> None:
         """Return when a process may start for the first time, or the supervisor stops."""
         first = self._children[0]
         if child is first:
@@ -212,13 +212,13 @@ class MachineSupervisor:
         while not condition() and not self._is_stopping:  # noqa: ASYNC110 - the conditions include files
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _identity(self, child: Child) -> Identity | None:
+    def _identity(self, child: SupervisedProcess) -> Identity | None:
         try:
             return read_identity(process_folder(self._machine.data_dir, child.number))
         except FolderError:  # the process reports it at each start
             return None
 
-    async def _run_process(self, child: Child) -> tuple[int, bool]:
+    async def _run_process(self, child: SupervisedProcess) -> tuple[int, bool]:
         """Start the process and wait for its end. Returns its exit code, and whether it was asked to stop."""
         variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}  # so that it runs the same installation
         own_end, other_end = socket.socketpair()
@@ -254,7 +254,7 @@ class MachineSupervisor:
         self._tell_first()
         return code, asked.is_set()
 
-    async def _read_reports(self, child: Child, reader: asyncio.StreamReader) -> None:
+    async def _read_reports(self, child: SupervisedProcess, reader: asyncio.StreamReader) -> None:
         with suppress(ConnectionError, asyncio.IncompleteReadError):  # the process has ended
             while True:
                 child.report = msgspec.json.decode(await reader.readuntil(), type=Report)
@@ -265,7 +265,7 @@ class MachineSupervisor:
                     self._machine = self._machine.model_copy(update={"zone": child.report.zone, "peers_service": ""})
                 self._tell_first()
 
-    async def _kill_if_silent(self, child: Child, process: asyncio.subprocess.Process) -> None:
+    async def _kill_if_silent(self, child: SupervisedProcess, process: asyncio.subprocess.Process) -> None:
         """Kill a silent process, allowing for a drain. A start has no limit: it may verify the engine."""
         child.silent_checks = 0
         while child.silent_checks < SILENT_CHECKS_MAX + self._machine.drain_timeout_s / CHECK_INTERVAL_S:
@@ -275,7 +275,9 @@ class MachineSupervisor:
         self._log.error("process_hangs", process=child.number, pid=process.pid)
         send(process, signal.SIGKILL)
 
-    async def _pass_on_sigterm(self, child: Child, process: asyncio.subprocess.Process, asked: asyncio.Event) -> None:
+    async def _pass_on_sigterm(
+        self, child: SupervisedProcess, process: asyncio.subprocess.Process, asked: asyncio.Event
+    ) -> None:
         await self._signals.graceful.wait()
         while self._may_leave and child.report is None:  # noqa: ASYNC110 - a node that is starting would only exit
             await asyncio.sleep(POLL_INTERVAL_S)
@@ -297,7 +299,7 @@ class MachineSupervisor:
             self._told_first = text
 
 
-def reason_not_caught_up(child: Child) -> str:
+def reason_not_caught_up(child: SupervisedProcess) -> str:
     if child.is_removed:
         return ""
     if child.report is None:

@@ -16,9 +16,9 @@ from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...ring.access import Permissions
 from .metrics.metric_families import Family
 
-Asked = TypeVar("Asked")
-Answer = TypeVar("Answer")
-Unary: TypeAlias = Callable[[Asked, float], Awaitable[Answer]]
+RequestT = TypeVar("RequestT")
+ResponseT = TypeVar("ResponseT")
+Unary: TypeAlias = Callable[[RequestT, float], Awaitable[ResponseT]]
 Change: TypeAlias = Callable[[cluster_pb2.ChangeRequest, float, Author | None], Awaitable[cluster_pb2.ChangeResponse]]
 Resolve: TypeAlias = Callable[[kv_pb2.ResolveRequest, float, Permissions | None], Awaitable[kv_pb2.ResolveResponse]]
 Scrub: TypeAlias = Callable[[cluster_pb2.ScrubRequest], AsyncGenerator[cluster_pb2.ScrubProgress, None]]
@@ -77,8 +77,8 @@ def resolve(handler: Resolve) -> Resolve:
     return handle
 
 
-def status(handler: Unary[Asked, cluster_pb2.StatusResponse]) -> Unary[Asked, cluster_pb2.StatusResponse]:
-    async def handle(request: Asked, deadline: float) -> cluster_pb2.StatusResponse:
+def status(handler: Unary[RequestT, cluster_pb2.StatusResponse]) -> Unary[RequestT, cluster_pb2.StatusResponse]:
+    async def handle(request: RequestT, deadline: float) -> cluster_pb2.StatusResponse:
         response = await handler(request, deadline)
         for node in response.nodes:
             node.reluctant_for[:] = node.leadership_blockers

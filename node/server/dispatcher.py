@@ -95,7 +95,7 @@ class Dispatcher:
         self.handlers = handlers
         self.counters = CallCounters(UnreadAnswers(limits.unread_answer_bytes_max))
         self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
-        self._share = FairShare(limits.requests_in_flight_max)
+        self._fair_share = FairShare(limits.requests_in_flight_max)
         self._access = access
         self._reserved_names = ReservedNames(find=self._may_have_entries, clock=clock)
         self._check_ready = check_ready
@@ -146,8 +146,8 @@ class Dispatcher:
                 if value != (cluster_id := self._cluster_id()):  # P10
                     raise cluster_mismatch(cluster_id, str(value))
                 self._accepted_cluster_id = cluster_id  # a node never changes its cluster
-        if self.counters.in_flight > self._share.hard_max:
-            raise overloaded(self._share.hard_max)
+        if self.counters.in_flight > self._fair_share.hard_max:
+            raise overloaded(self._fair_share.hard_max)
         self._access.identify(method, caller)
 
     def check_unreceived(self, method: Method, caller: Caller, timeout_s: float | None) -> None:
@@ -175,7 +175,7 @@ class Dispatcher:
 
         The interface must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
         """
-        counters, unread, sharer, lane = self.counters, self.counters.unread_answers, "", None
+        counters, unread, counted_as, lane = self.counters, self.counters.unread_answers, "", None
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         counted = counters.methods[method.name]
         began_at = now = self._clock.now()
@@ -183,17 +183,17 @@ class Dispatcher:
         counters.in_flight += 1
         try:
             deadline = now + self._time_allowed_s(timeout_s)
-            if counters.in_flight > self._share.counted_from:
-                sharer = self._take_share(method, caller)
+            if counters.in_flight > self._fair_share.counted_from:
+                counted_as = self._take_fair_share(method, caller)
             if method.lane is not None:
-                wanted = self.admission.lanes[method.lane]
-                if not wanted.try_start(size):
+                own_lane = self.admission.lanes[method.lane]
+                if not own_lane.try_start(size):
                     # The request is not parsed until it has its turn, so that a refusal is cheap (P13).
-                    sharer = sharer or self._take_share(method, caller)
-                    await wanted.wait(size, sharer, deadline - now, caller.refusals)
-                    lane, now = wanted, self._clock.now()
+                    counted_as = counted_as or self._take_fair_share(method, caller)
+                    await own_lane.wait(size, counted_as, deadline - now, caller.refusals)
+                    lane, now = own_lane, self._clock.now()
                     check_still_awaited(caller, deadline - now)
-                lane = wanted
+                lane = own_lane
 
             # Time has passed since `admit`: the node may be stopping by now, and the rules may have changed.
             try:
@@ -234,8 +234,8 @@ class Dispatcher:
             took_s = self._clock.now() - began_at
             counted.latency.observe(took_s)
             counters.in_flight -= 1
-            if sharer:
-                self._share.remove(sharer)
+            if counted_as:
+                self._fair_share.remove(counted_as)
             if lane is not None:
                 lane.finish(size, now)
             if took_s >= self._observed_from_s:
@@ -289,30 +289,30 @@ class Dispatcher:
             return caller.permissions
 
         self.counters.in_flight += 1
-        sharer, unread = "", self.counters.unread_answers
+        counted_as, unread = "", self.counters.unread_answers
         try:
-            sharer = self._take_share(method, caller)
-            with closing(self.handlers[method].open(sharer)) as stream:
-                yield WatchCall(stream=stream, parse=parse, authorize=authorize, unread=unread, caller=sharer)
+            counted_as = self._take_fair_share(method, caller)
+            with closing(self.handlers[method].open(counted_as)) as stream:
+                yield WatchCall(stream=stream, parse=parse, authorize=authorize, unread=unread, caller=counted_as)
             self.counters.methods[method.name].succeeded += 1
         except Exception as error:
-            if not sharer or not caller.has_gone():  # else it has begun, and a read or a write has failed for that
+            if not counted_as or not caller.has_gone():  # else it has begun, and a read or a write has failed for that
                 raise self.count_error(method, error) from None
         finally:
             self.counters.in_flight -= 1
-            if sharer:
-                self._share.remove(sharer)
+            if counted_as:
+                self._fair_share.remove(counted_as)
 
     def hold(self, size: int, caller: Caller) -> Release:
         """Count a request as in flight, and `size` bytes as unread, until the client has read the response."""
         name = caller.name
         remove = self.counters.unread_answers.add(name, size)
         self.counters.in_flight += 1
-        self._share.add(name)
+        self._fair_share.add(name)
 
         def release(*_: object) -> None:
             self.counters.in_flight -= 1
-            self._share.remove(name)
+            self._fair_share.remove(name)
             remove()
 
         return release
@@ -326,8 +326,8 @@ class Dispatcher:
     def hold_body(self, size: int, caller: Caller) -> Release:
         """Count a request that is still arriving like one whose response is not read. Raises Overloaded."""
         self.counters.unread_answers.check(name := caller.name)
-        self._share.admit(name, self.counters.in_flight + 1)
-        self._share.remove(name)
+        self._fair_share.admit(name, self.counters.in_flight + 1)
+        self._fair_share.remove(name)
         return self.hold(size, caller)
 
     def count_error(self, method: Method, error: Exception) -> RingholdError:
@@ -365,9 +365,9 @@ class Dispatcher:
         margin_s = RESPONSE_MARGIN_RATIO * allowed_s
         return allowed_s - (margin_s if margin_s < RESPONSE_MARGIN_S else RESPONSE_MARGIN_S)  # noqa: FURB136
 
-    def _take_share(self, method: Method, caller: Caller) -> str:
+    def _take_fair_share(self, method: Method, caller: Caller) -> str:
         """Count a request against its caller's fair share, and return the caller's name. Raises Overloaded."""
-        share, in_flight = self._share, self.counters.in_flight
+        share, in_flight = self._fair_share, self.counters.in_flight
         if in_flight > share.hard_max:
             raise overloaded(share.hard_max)
         share.admit(name := caller.name, in_flight - share.operator_headroom if method.is_for_operators else in_flight)

@@ -23,7 +23,7 @@ Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
 class WatchCall:
     """One stream of watches. `parse` checks a request's limits. Unsent responses count for `caller` in `unread`."""
 
-    _write_to_front: Callable[[Any], Awaitable[None]]
+    _write_to_client: Callable[[Any], Awaitable[None]]
     _is_encoded: bool
 
     def __init__(
@@ -53,7 +53,7 @@ class WatchCall:
         `write` takes each response, as bytes if `encoded`, and returns when the one before it has left. The last ones
         count as unread until the interface calls `forget_unsent`.
         """
-        self._write_to_front, self._is_encoded = write, encoded
+        self._write_to_client, self._is_encoded = write, encoded
         try:
             async with asyncio.TaskGroup() as tasks:
                 receiving = tasks.create_task(self._receive(requests))
@@ -116,7 +116,7 @@ class WatchCall:
             self._unsent.append(self._unread.add(self._caller, size))
             try:
                 async with asyncio.timeout(WATCH_UNREAD_S_MAX):
-                    await self._write_to_front(message)
+                    await self._write_to_client(message)
             except TimeoutError as error:
                 text = "the stream was not read in time; continue from the last token"
                 raise Overloaded(Reason.OVERLOADED, text, {"retry_after_ms": "0"}) from error

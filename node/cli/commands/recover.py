@@ -21,7 +21,7 @@ RestartEmpty = Annotated[
     ),
 ]
 Yes = Annotated[bool, option("--yes", "Skip the confirmation.")]
-OneFolder = Annotated[Path, option("--data-dir DIR", "Data directory of the stopped node.")]
+OneDirectory = Annotated[Path, option("--data-dir DIR", "Data directory of the stopped node.")]
 
 
 recovery = Commands(name="recover")
@@ -90,7 +90,7 @@ def recover(
 
 
 @recovery.subcommand("inspect", "ringhold recover inspect --data-dir /var/lib/ringhold > a.json")
-def inspect_folder(data_dir: OneFolder) -> None:
+def inspect_directory(data_dir: OneDirectory) -> None:
     """Print a report about a stopped node, as input for `plan`.
 
     Changes nothing.
@@ -125,7 +125,7 @@ def make_plan(
 
 @recovery.subcommand("apply", "ringhold recover apply plan.json --data-dir /var/lib/ringhold")
 def apply_plan(
-    plan_file: Annotated[Path, argument("PLAN", "The output of `plan`.")], data_dir: OneFolder, yes: Yes = False
+    plan_file: Annotated[Path, argument("PLAN", "The output of `plan`.")], data_dir: OneDirectory, yes: Yes = False
 ) -> None:
     """Apply a recovery plan to one stopped node.
 
@@ -145,7 +145,7 @@ def apply_plan(
 
 @recovery.subcommand("salvage", "ringhold recover salvage --data-dir /mnt/a --partition 7 > partition-7.jsonl")
 def salvage_partition(
-    data_dir: OneFolder,
+    data_dir: OneDirectory,
     partition: Annotated[int, option("--partition N", "A partition that has no healthy copy.", min=0)],
 ) -> None:
     """Print the intact records of a damaged replica, as input for `import`.
@@ -160,7 +160,7 @@ def salvage_partition(
 
 @recovery.subcommand("trust", "ringhold recover trust --unsafe --data-dir /mnt/a --generation 7")
 def trust_node(
-    data_dir: OneFolder,
+    data_dir: OneDirectory,
     generation: Annotated[int, option("--generation N", "The number in the node's error message.", min=0)],
     unsafe: Annotated[bool, option("--unsafe", "Confirm that the directory is not outdated.")] = False,
 ) -> None:

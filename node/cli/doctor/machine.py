@@ -49,7 +49,7 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
         yield Finding("failure", "settings", str(error), "Correct it, and run the other checks again.")
         return
     yield Finding("ok", "settings", "they are valid")
-    for check in (check_versions, check_processes, check_seeds, check_folder, check_certificate):
+    for check in (check_versions, check_processes, check_seeds, check_directory, check_certificate):
         yield from check(config)
     yield judge_descriptors(0, without_reserve(system.descriptors_max()))
 
@@ -76,7 +76,7 @@ def check_processes(config: NodeConfig) -> Iterator[Finding]:
     except DivisionRefused as error:
         yield Finding("failure", "processes", str(error), "Correct that, or set another --processes.")
     except FolderError as error:
-        if config.processes != 1:  # otherwise `check_folder` says the same
+        if config.processes != 1:  # otherwise `check_directory` says the same
             yield Finding("failure", "processes", str(error), "Correct that, or set --data-dir to another directory.")
     if count > (fitting := fitting_processes(config)):
         kept = f"{count} processes run, although this machine fits {fitting}"
@@ -125,7 +125,7 @@ def check_seeds(config: NodeConfig) -> Iterator[Finding]:
         yield Finding("failure", "secret", "a node with seeds needs the cluster secret", advice)
 
 
-def check_folder(config: NodeConfig) -> Iterator[Finding]:
+def check_directory(config: NodeConfig) -> Iterator[Finding]:
     """Check the data directory and its disk. A missing one is not created: its nearest parent is checked instead."""
     folder = config.data_dir.absolute()
     existing = next(each for each in (folder, *folder.parents) if os.path.exists(each))

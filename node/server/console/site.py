@@ -97,12 +97,12 @@ class ConsoleSite:
         headers = visit.call.headers
         if status == HTTPStatus.UNAUTHORIZED:
             shown, headers = sign_in.form(visit), [*headers, ("WWW-Authenticate", "Bearer")]
-        is_passing = status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+        is_transient = status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
         values = {
             "visit": visit,
             "section": route and (route.section or route.path),
             "proof": form_proof(visit.cookie, self._context.secrets.first),
-            "is_retried": is_passing and visit.call.request.method == "GET",
+            "is_retried": is_transient and visit.call.request.method == "GET",
             **shown.values,
         }
         body = await self._templates.render(shown.template, values)

@@ -48,10 +48,10 @@ else:  # a struct can inherit fields from only one base
     )
 
 
-def criteria_of_parameters(given: CriteriaParameters, wanted: bytes) -> Criteria:
-    """The criteria in a URL, with `wanted` as the filter. Raises InvalidRequest."""
+def criteria_of_parameters(given: CriteriaParameters, filter_json: bytes) -> Criteria:
+    """The criteria in a URL, with `filter_json` as the filter. Raises InvalidRequest."""
     tag = None if given.hash_tag is None else raw_bytes(given.hash_tag)
-    return _criteria(wanted, raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
+    return _criteria(filter_json, raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
 
 
 def criteria_of_body(body: CriteriaJson) -> Criteria:
@@ -60,13 +60,13 @@ def criteria_of_body(body: CriteriaJson) -> Criteria:
     return _criteria(bytes(body.filter), parse_bytes(body.prefix), tag, allow_scan=body.allow_scan)
 
 
-def _criteria(wanted: bytes, prefix: bytes, hash_tag: bytes | None, *, allow_scan: bool) -> Criteria:
+def _criteria(filter_json: bytes, prefix: bytes, hash_tag: bytes | None, *, allow_scan: bool) -> Criteria:
     """Build criteria. An empty filter or tag is refused: it is often an unset variable, and would select everything."""
-    if not wanted:
+    if not filter_json:
         raise invalid_filter("the filter is empty; {} matches all records")
     if hash_tag == b"":
         raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
     try:
-        return Criteria(filter=wanted.decode(), prefix=prefix, hash_tag=hash_tag, allow_scan=allow_scan)
+        return Criteria(filter=filter_json.decode(), prefix=prefix, hash_tag=hash_tag, allow_scan=allow_scan)
     except UnicodeDecodeError as error:
         raise malformed("the filter is not UTF-8") from error

@@ -150,8 +150,8 @@ def problem_event(error: RingholdError) -> bytes:
 def retry_response(call: RestCall, error: RingholdError) -> web.Response | None:
     """A stream that reports a transient error to an EventSource, which would not retry after a status but 200."""
     headers = call.request.headers
-    is_passing = problem_json(error).status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
-    if not is_passing or headers.get("Accept") != EVENTS_TYPE:
+    is_transient = problem_json(error).status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+    if not is_transient or headers.get("Accept") != EVENTS_TYPE:
         return None
     fields = f"retry: {max(RETRY_MS, number_in(error.details, 'retry_after_ms') or 0)}\n"
     if EVENT_ID.fullmatch(position := headers.get("Last-Event-ID", "")):

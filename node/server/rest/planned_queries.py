@@ -103,14 +103,14 @@ def utf8(parameter: str, name: str) -> str:
         raise malformed(f"{name} is not UTF-8") from error
 
 
-def request_of(given: CriteriaParameters, wanted: bytes) -> queries_pb2.QueryRequest:
-    criteria = criteria_of_parameters(given, wanted)
+def request_of(given: CriteriaParameters, filter_json: bytes) -> queries_pb2.QueryRequest:
+    criteria = criteria_of_parameters(given, filter_json)
     token = parse_token(given.page_token, Reason.BAD_PAGE_TOKEN)
     return queries_pb2.QueryRequest(criteria=criteria, consistency=consistency_of(stale=given.stale), page_token=token)
 
 
-async def read_page(call: RestCall, given: PlannedParameters, wanted: bytes) -> QueryPageJson:
-    request = request_of(given, wanted)
+async def read_page(call: RestCall, given: PlannedParameters, filter_json: bytes) -> QueryPageJson:
+    request = request_of(given, filter_json)
     request.limit = given.limit
     request.offset = given.offset
     request.explain = given.explain
@@ -142,8 +142,8 @@ def plan_json(page: queries_pb2.QueryResponse) -> PlanJson:
     )
 
 
-async def count_matches(call: RestCall, given: CriteriaParameters, wanted: bytes) -> CountJson:
-    request = request_of(given, wanted)
+async def count_matches(call: RestCall, given: CriteriaParameters, filter_json: bytes) -> CountJson:
+    request = request_of(given, filter_json)
     request.count_only = True
     return await count_pages(call, request)
 

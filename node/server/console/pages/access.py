@@ -41,7 +41,7 @@ async def list_access(visit: Visit, created_token: str = "") -> RenderedPage:
     )
 
 
-def typed_operation(visit: Visit, token: str) -> AccessOperation:
+def operation_in_form(visit: Visit, token: str) -> AccessOperation:
     """The change that was entered in the form. Raises InvalidAccessRules, InvalidRequest and UsageError."""
     name = visit.text("name").strip()
     match visit.text("action"):
@@ -75,7 +75,7 @@ def check_stays_signed_in(visit: Visit, operation: AccessOperation) -> None:
 async def change_access(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         try:
-            operation = typed_operation(visit, token := new_token())
+            operation = operation_in_form(visit, token := new_token())
         except InvalidAccessRules as error:
             raise error_for(Reason.CHANGE_INVALID, str(error)) from error
         check_stays_signed_in(visit, operation)

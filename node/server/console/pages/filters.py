@@ -18,7 +18,7 @@ EMPTY_PAGES_MAX = 20
 """A page ends when the nodes have examined enough, also without a match. Up to this many are skipped."""
 
 
-def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
+def criteria_in_form(visit: Visit) -> queries_pb2.Criteria:
     """The criteria in the form. The filter is passed on as it was entered, so its numbers keep their digits."""
     return queries_pb2.Criteria(
         filter=visit.text("filter").strip(), prefix=visit.key("prefix"), allow_scan=bool(visit.text("allow_scan"))
@@ -27,7 +27,7 @@ def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
 
 async def counted(visit: Visit) -> tuple[int, str]:
     """The number of matches, and the words before it if it is not exact."""
-    request = queries_pb2.QueryRequest(criteria=typed_criteria(visit), count_only=True)
+    request = queries_pb2.QueryRequest(criteria=criteria_in_form(visit), count_only=True)
     count = 0
     caveat = ""
     for _ in range(COUNTED_PAGES_MAX):
@@ -56,7 +56,7 @@ async def page_with_matches(visit: Visit, request: queries_pb2.QueryRequest) -> 
 
 async def matches(visit: Visit) -> RenderedPage:
     request = queries_pb2.QueryRequest(
-        criteria=typed_criteria(visit),
+        criteria=criteria_in_form(visit),
         order_by=[each for each in split_order(visit.text("order")) if each],
         limit=ROWS_MAX,
         page_token=parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN),

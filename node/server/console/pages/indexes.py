@@ -36,7 +36,7 @@ async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
     return answer.indexes
 
 
-def typed_index_value(visit: Visit, name: str) -> IndexValue | None:
+def index_value_in_form(visit: Visit, name: str) -> IndexValue | None:
     if not visit.text(name):
         return None
     if not (kind := visit.text("type")):
@@ -46,18 +46,18 @@ def typed_index_value(visit: Visit, name: str) -> IndexValue | None:
     return typed_value(kind, visit.text(name))
 
 
-def typed_fields(visit: Visit) -> list[IndexValue]:
+def fields_in_form(visit: Visit) -> list[IndexValue]:
     """The values in the boxes of a compound index. As `1` stands for the string and the number, they need no types."""
-    values = [typed_index_value(visit, f"field{number}") for number in range(1, FIELDS_MAX + 1)]
+    values = [index_value_in_form(visit, f"field{number}") for number in range(1, FIELDS_MAX + 1)]
     filled = list(takewhile(lambda value: value is not None, values))
     if any(value is not None for value in values[len(filled) :]):
         raise malformed(f"fill in the fields of an index from the left: field {len(filled) + 1} is empty")
     return [value for value in filled if value is not None]
 
 
-def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
+def query_in_form(visit: Visit) -> kv_pb2.GetByIndexRequest:
     """The query in the form, whose fields match the options of `ringhold find`. Raises InvalidRequest, UsageError."""
-    equals, start, end = (typed_index_value(visit, name) for name in ("equals", "from", "to"))
+    equals, start, end = (index_value_in_form(visit, name) for name in ("equals", "from", "to"))
     prefix = visit.key("prefix") or None
     if (equals is not None) + (prefix is not None) + ((start, end) != (None, None)) > 1:
         raise malformed("fill in only one of: the value that it equals, its beginning, or its range")
@@ -69,7 +69,7 @@ def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
         where = conditions_of(terms, ())
     except UsageError as error:
         raise malformed(str(error).replace("--where", "Conditions").replace("--leading", "Leading fields")) from error
-    boxes = typed_fields(visit)
+    boxes = fields_in_form(visit)
     if leading and boxes:
         raise malformed("give the leading fields either in their boxes or as JSON")
     fields = (*leading, *boxes, *(() if equals is None else (equals,)))
@@ -92,7 +92,7 @@ async def find(visit: Visit) -> RenderedPage:
     form = {"declared": declared, "fields": fields, "boxes": boxes, "types": TypeName, "asked": asked_of(visit)}
     if visit.text("index"):
         with visit.showing_errors():
-            answer = await visit.run(typed_query(visit))
+            answer = await visit.run(query_in_form(visit))
             table = await table_of(visit, ((match.key, match.record) for match in answer.matches))
             return page("query", **form, answer=answer, table=table, next_page=token_text(answer.next_page_token))
     return page("query", **form, answer=None)

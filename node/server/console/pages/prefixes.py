@@ -21,7 +21,7 @@ AGE_S_MAX = 86_400
 
 
 @dataclass(frozen=True, slots=True)
-class Branch:
+class PrefixLine:
     """One line of the tree. `name` is what its prefix adds to its parent's."""
 
     depth: int
@@ -31,7 +31,7 @@ class Branch:
 
 
 @dataclass(frozen=True, slots=True)
-class Rest:
+class RemainderLine:
     """The line for the records of a prefix that are in none of the lines above it."""
 
     depth: int
@@ -47,7 +47,7 @@ class PrefixTree:
     ancestors: Sequence[bytes]
     age_s: int
     answer: usage_pb2.CountUsageResponse | None = None
-    lines: Sequence[Branch | Rest] = ()
+    lines: Sequence[PrefixLine | RemainderLine] = ()
     quotas: Mapping[bytes, usage_pb2.QuotaUsage] | None = None
     error: RingholdError | None = None
 
@@ -73,15 +73,15 @@ def size_of(usage: usage_pb2.PrefixUsage) -> int:
     return usage.bytes + usage.index_bytes
 
 
-def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iterator[Branch | Rest]:
+def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iterator[PrefixLine | RemainderLine]:
     """The lines for a prefix's children, in key order, so that a line keeps its place when sizes change."""
     for child in sorted(usage.children, key=lambda each: each.prefix):
-        yield Branch(depth, child.prefix.removeprefix(usage.prefix), child, is_open=child.prefix == opened)
+        yield PrefixLine(depth, child.prefix.removeprefix(usage.prefix), child, is_open=child.prefix == opened)
         if child.prefix == opened:
             yield from lines_below(child, opened, depth + 1)
     records = usage.records - sum(each.records for each in usage.children)
     if usage.children and records:
-        yield Rest(depth, records, size_of(usage) - sum(map(size_of, usage.children)), usage.children_omitted)
+        yield RemainderLine(depth, records, size_of(usage) - sum(map(size_of, usage.children)), usage.children_omitted)
 
 
 async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
@@ -104,7 +104,7 @@ async def prefix_tree(visit: Visit) -> PrefixTree:
         quotas = {each.prefix: each for each in await listed_quotas(visit)}
     except RingholdError as error:
         return PrefixTree(ancestors_of(root), age_s, error=error)
-    lines = [Branch(0, root, answer.root, is_open=True), *lines_below(answer.root, prefix, 1)]
+    lines = [PrefixLine(0, root, answer.root, is_open=True), *lines_below(answer.root, prefix, 1)]
     return PrefixTree(ancestors_of(root), age_s, answer, lines, quotas)
 
 

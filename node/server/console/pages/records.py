@@ -113,7 +113,7 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
         bytes_max = visit.context.limits.value_bytes_max
         if len(typed) > bytes_max + (INDENTED_CHARACTERS_MAX if notation in SPACE_OF_JSON else 0):
             raise too_large(Reason.VALUE_TOO_LARGE, "the value", len(typed), bytes_max)
-        ttl_ms = typed_ttl_ms(visit.text("ttl").strip())
+        ttl_ms = ttl_ms_in_form(visit.text("ttl").strip())
         problem = await with_pauses(why_broken(notation, typed))
         if problem and not visit.text("as_text") and not await is_stored(visit, typed):
             raise malformed(f"nothing was saved: the value {problem}")
@@ -158,7 +158,7 @@ def why_broken(notation: Notation, value: bytes) -> Sliced[str | None]:
     return None
 
 
-def typed_ttl_ms(text: str) -> int | None:
+def ttl_ms_in_form(text: str) -> int | None:
     """The TTL in the form: None keeps the present one, and 0 removes it. Raises InvalidRequest."""
     return ceil((parse_ttl(text) or timedelta()) / timedelta(milliseconds=1)) if text else None
 
