@@ -1,7 +1,7 @@
 """The protocol between the supervisor of `serve --processes` and its processes, and the process's side of it.
 
 The link is a socket on the stdin of the process, with one JSON document on each line. The supervisor sends an
-`Assignment`, and then, whenever it changes, why the other processes have not caught up. The process sends `Report`s.
+`Assignment`, and then, at each change, why the other processes have not caught up. The process sends `Report`s.
 """
 
 import json
