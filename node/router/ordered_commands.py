@@ -26,7 +26,8 @@ from ..replication.pending import Applied
 from ..statemachine.encoding import Verdict
 from ..statemachine.operations import Command, changed_keys
 from .failures import NOT_APPENDED, PEER_ERRORS
-from .router import Router, applied_in
+from .forwarding import applied_in
+from .router import Router
 
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""

@@ -29,8 +29,8 @@ CUT_OFF = {"cut_off": "true"}
 class RetryConfig:
     """Timeouts and pauses of retries.
 
-    attempt_s_max: after this time the first attempt continues only while its node works (`Router.is_working`). The time
-    doubles after each attempt without an answer. A higher value delays retries, a lower one repeats work.
+    attempt_s_max: after this time the first attempt continues only while its node works (`Forwarder.is_working`). The
+    time doubles after each attempt without an answer. A higher value delays retries, a lower one repeats work.
 
     backoff_s_min, backoff_s_max: bounds of the pause between attempts, which doubles with each attempt, with full
     jitter.

@@ -18,8 +18,8 @@ import msgspec
 
 from ...api._internal.proximity import Proximity
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ..peers.exchange import WORKING_CHECK_S, Exchange, PackedOutcome, PackedRow, RequestLost, RequestNotSent
+from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, Reply, Request
+from ..peers.exchange import WORKING_CHECK_S, Exchange, PackedOutcome, RequestLost, RequestNotSent
 from ..replication.commit_stages import CommitStages
 from ..replication.groups import Groups, ReadMustWait
 from ..replication.liveness import Liveness
@@ -39,7 +39,8 @@ from ..statemachine.dedupe import DEDUPE_WINDOW_MS
 from ..statemachine.encoding import Verdict
 from ..statemachine.operations import Command
 from .commit_timer import CommitTimer
-from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED, from_failure
+from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED
+from .forwarding import Forwarder, answer_in, applied_in, rows_in
 from .leader_cache import IsReachable, LeaderCache
 from .lost_groups import no_healthy_replica
 from .outcomes import check_room
@@ -48,9 +49,6 @@ from .retries import Attempts, RetryPolicy, isolated_error
 
 COMMANDS_PER_REQUEST_MAX = 64
 """Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""
-
-PACKED_COMMAND_BYTES_MAX = 4 * 1024
-"""A larger command gains nothing by being packed with others."""
 
 Answer = TypeVar("Answer")
 
@@ -105,7 +103,7 @@ class LeaderAttempt(msgspec.Struct, frozen=True):
     deadline: float
 
     async def send(self, request: Request) -> Reply:
-        """Raises as `Router.request`."""
+        """Raises as `Forwarder.request`."""
         group = self.group
         return await self.router.request(self.node_id, group, request, self.timeout_s, self.deadline, led=(group,))
 
@@ -146,10 +144,22 @@ class Router:
         self.proposals = proposals
         self._liveness = liveness
         self._proximity = proximity
-        self._exchange = exchange
         self._rng = rng
         self._commit_timer = CommitTimer(self._leads)
         self._charge: Callable[[str, int], None] | None = None
+        self._forwarder = Forwarder(
+            node_id=self.node_id,
+            exchange=exchange,
+            liveness=liveness,
+            leader_cache=self.leader_cache,
+            timings=self.timings,
+            retry_policy=retry_policy,
+            rng=rng,
+        )
+        # The rest of the node uses these methods of the forwarder through the router.
+        self.request = self._forwarder.request
+        self.relay = self._forwarder.relay
+        self.is_reachable = self._forwarder.is_reachable
 
     def report_changes_to(self, charge: Callable[[str, int], None]) -> None:
         """Have the name of a user passed to `charge`, with the bytes that a command has changed beyond its size."""
@@ -180,7 +190,7 @@ class Router:
                 if leader == self.node_id:
                     read = partial(read_waiting, self.groups, group, keys, bytes_max)
                     return await self.attempt_here(group, read, timeout_s, deadline)
-                reply = await self._send_read(leader, group, keys, bytes_max, timeout_s, deadline)
+                reply = await self._forwarder.send_read(leader, group, keys, bytes_max, timeout_s, deadline)
                 answer = answer_in(reply, group, keys, bytes_max)
                 self.leader_cache.record_reply(group, leader, answer.term, answer.log_time_ms, self.clock.now())
                 return answer
@@ -191,24 +201,6 @@ class Router:
             finally:
                 if (took_s := self.clock.now() - began_at) >= self.timings.noted_from_s:
                     self.timings.note(deadline, RequestTiming(leader, took_s, CommitStages()))
-
-    def _send_read(
-        self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
-    ) -> Awaitable[Reply | PackedRow]:
-        """A read of one key is packed with others."""
-        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline)
-        if len(keys) == 1 and not bytes_max and self._may_pack(leader, deadline):
-            is_working = partial(self.is_working, leader, (group,))
-            return self._exchange.read(leader, group, keys[0], timeout_s, overtime_s, is_working)
-        request = Request(read=ReadRequest(group=group, keys=keys, bytes_max=bytes_max))
-        if self.timings.traceparents:
-            self.timings.prepare(request, deadline)
-        return self._send(leader, request, timeout_s, overtime_s, (group,))
-
-    def _may_pack(self, leader: str, deadline: float) -> bool:
-        """A call needs a request of its own if it is traced, or may need a relay."""
-        is_traced = deadline in self.timings.traceparents
-        return not is_traced and self._is_connected(leader) and not self._liveness.is_isolated
 
     async def call_leader(
         self,
@@ -271,7 +263,7 @@ class Router:
         """The other nodes for a stale read: the nearest first, and the unreachable last. `preferred` breaks ties."""
         others = [node for node in self.leader_cache.replicas(group) if node != self.node_id]
         self._rng.shuffle(others)  # spreads the load, because the sort is stable
-        near = self._proximity.nearest([node for node in others if self._is_connected(node)])
+        near = self._proximity.nearest([node for node in others if self._forwarder.is_connected(node)])
         yield from sorted(others, key=lambda it: (not self.is_reachable(it), it not in near, it not in preferred))
 
     @property
@@ -282,21 +274,6 @@ class Router:
     def is_cut_off(self) -> bool:
         """See `Liveness.is_cut_off`."""
         return self._liveness.is_cut_off
-
-    def is_reachable(self, node_id: str) -> bool:
-        """Whether a node can answer a request: it is this node or a connected one, or a connected one reaches it."""
-        return self._is_connected(node_id) or self._relay_to(node_id) is not None
-
-    def is_working(self, node_id: str, groups: Iterable[int]) -> bool:
-        """Whether a slow attempt at another node should go on: the node is reachable, and still leads the groups.
-
-        A node with a hung disk sends heartbeats, but they refuse leadership. That also tells a gateway that has no
-        replica of the groups, and so would not hear of their new leaders.
-        """
-        if not self.is_reachable(node_id) or self._liveness.refuses_leadership(node_id):
-            return False
-        cached = map(self.leader_cache.get, groups)
-        return all(each.leader == node_id or each.learned_at is None for each in cached)
 
     def _leads(self, group: int) -> bool:
         # A later term in the cache shows that this node was deposed, and does not know it yet.
@@ -325,24 +302,6 @@ class Router:
         finally:
             timer.cancel()
 
-    def _is_connected(self, node_id: str) -> bool:
-        """Whether a node is this one, or has a session and exchanges heartbeats. One that hangs keeps its session."""
-        return node_id == self.node_id or (
-            self._exchange.is_connected(node_id) and self._liveness.is_peer_alive(node_id)
-        )
-
-    def _relay_to(self, node_id: str) -> str | None:
-        """A connected node that follows the given one and so can reach it. None if none is known."""
-        relay = self.leader_cache.relay_to(node_id)
-        is_usable = relay is not None and relay != self.node_id and self._is_connected(relay)
-        return relay if is_usable else None
-
-    def _detours_to(self, group: int) -> list[str]:
-        """The connected nodes, if none of them has a replica of the group. Any of them may reach its leader."""
-        if any(node != self.node_id and self._is_connected(node) for node in self.leader_cache.replicas(group)):
-            return []
-        return list(filter(self._exchange.is_connected, self._liveness.live_peers()))
-
     def pick_target(self, group: int, is_reachable: IsReachable | None = None) -> str:
         """Choose the target of the next attempt: this node if it is the leader, else the cached leader, if reachable.
 
@@ -355,7 +314,7 @@ class Router:
         cached = self.leader_cache.get(group)
         if is_reachable(cached.leader):
             return cached.leader
-        if not self._detours_to(group):
+        if not self._forwarder.detours_to(group):
             self.leader_cache.mark_unreachable(group, cached.leader, is_reachable)
         elif cached.learned_at is None:  # the rotation prefers this node's replica, so it would skip some others
             self.leader_cache.follow_redirect(group, self._rng.choice(self.leader_cache.replicas(group)), cached.term)
@@ -508,7 +467,7 @@ class Router:
         return Attempts(
             policy=self.retry_policy,
             leader_cache=self.leader_cache,
-            is_reachable=self._is_connected,
+            is_reachable=self._forwarder.is_connected,
             is_cut_off=self.is_cut_off,
             group=group,
             deadline=deadline,
@@ -534,30 +493,13 @@ class Router:
                     proposal.attempt = LocalAttempt(outcome)
             return
         try:
-            reply = self._send_commands(leader, proposals, timeout_s, overtime_s)
+            reply = self._forwarder.send_commands(leader, proposals, timeout_s, overtime_s)
         except RequestNotSent as error:
             for proposal in proposals:
                 proposal.attempt = error
             return
         for position, proposal in enumerate(proposals):
             proposal.attempt = RemoteAttempt(reply, position)
-
-    def _send_commands(
-        self, leader: str, proposals: Sequence[Proposal], timeout_s: float, overtime_s: float
-    ) -> asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]:
-        """A single small command is packed with others. The steps of transactions are not, to keep their order."""
-        first = proposals[0]
-        command = first.command
-        is_plain = len(proposals) == 1 and command.step is None and len(command.operations) <= PACKED_COMMAND_BYTES_MAX
-        if is_plain and self._may_pack(leader, first.deadline):
-            is_working = partial(self.is_working, leader, (first.group,))
-            return self._exchange.propose(leader, first.group, command.encode(), timeout_s, overtime_s, is_working)
-        request = self.timings.prepare(Request(), first.deadline)
-        groups, commands = request.propose.groups, request.propose.commands
-        for proposal in proposals:
-            groups.append(proposal.group)
-            commands.append(proposal.command.encode())
-        return self._send(leader, request, timeout_s, overtime_s, groups[:])
 
     async def _outcome(self, proposal: Proposal) -> Applied:
         """Wait for the outcome of the current attempt. Raises one of the PEER_ERRORS."""
@@ -590,54 +532,6 @@ class Router:
             return await self._outcome(proposal)
         except PEER_ERRORS as failure:
             return FailedAttempt(proposal, failure, began_at)
-
-    async def request(
-        self,
-        node_id: str,
-        group: int,
-        request: Request,
-        timeout_s: float,
-        deadline: float = 0.0,
-        *,
-        led: Sequence[int] | None = None,
-    ) -> Reply:
-        """Send a request to another node and return its reply. Raises the error that the reply stands for.
-
-        With a `deadline`, a reply that is already arriving may take until then. If `led` is given, so may a node that
-        is working and leads those groups.
-        """
-        overtime_s = self.retry_policy.overtime_s(timeout_s, deadline) if deadline else 0.0
-        reply = await self._send(node_id, request, timeout_s, overtime_s, led)
-        if reply.WhichOneof("body") == "failure":
-            raise from_failure(reply.failure, group)
-        return reply
-
-    def _send(
-        self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int] | None
-    ) -> "asyncio.Future[Reply]":
-        """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
-        if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
-            raise RequestNotSent("this node has no connection to any other node")
-        is_working = None if led is None else partial(self.is_working, node_id, led)
-        if not self._is_connected(node_id):
-            relay = self._relay_to(node_id)
-            if relay is None and led and (detours := self._detours_to(led[0])):
-                relay = self._rng.choice(detours)
-            if relay is not None:
-                relayed = Request(relay=RelayRequest(node_id=node_id, request=request))
-                return self._exchange.request(relay, relayed, timeout_s, overtime_s, is_working)
-        return self._exchange.request(node_id, request, timeout_s, overtime_s, is_working)
-
-    async def relay(self, request: Request) -> Reply:
-        """Pass a request of another node on to the node that it names, and the reply back.
-
-        This node sends it directly or not at all, so it takes one more hop and never goes in circles. The sender learns
-        whether the request may have arrived, as if it had sent it itself. So commands still take effect once (P3).
-        """
-        target, relayed = request.relay.node_id, request.relay.request
-        if relayed.HasField("relay") or not self._is_connected(target):
-            raise RequestNotSent(f"no connection to node {target}")
-        return await self._exchange.request(target, relayed, request.timeout_ms / 1000)
 
 
 def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], object]) -> None:
@@ -689,43 +583,6 @@ async def read_waiting(
         return groups.read_confirmed(group, keys, bytes_max)
     except ReadMustWait as wait:
         return await groups.read_after(wait, group, keys, bytes_max, timeout_s)
-
-
-def answer_in(reply: Reply | PackedRow, group: int, keys: Sequence[bytes], bytes_max: int) -> ReadAnswer:
-    """The result of a linearizable read on another node. Raises the error of a failed read."""
-    if isinstance(reply, tuple):
-        row, term, log_time_ms, versions_may_return = reply
-        return ReadAnswer([row or None], term, log_time_ms, 0, versions_may_return)
-    if reply.WhichOneof("body") == "failure":
-        raise from_failure(reply.failure, group)
-    read = reply.read
-    return ReadAnswer(rows_in(reply, keys, bytes_max), read.term, read.log_time_ms, 0, read.versions_may_return)
-
-
-def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes | None]:
-    """The rows in the reply to a read. Raises RequestLost unless there is one for each key that had room."""
-    rows = reply.read.rows
-    if len(rows) != len(keys) and not (bytes_max and reply.read.has_more and len(rows) < len(keys)):
-        raise RequestLost(f"the reply has {len(rows)} rows for {len(keys)} keys")
-    return [row or None for row in rows]
-
-
-def applied_in(reply: Reply | PackedOutcome, position: int, group: int) -> Applied:
-    """Return the outcome of a command from the reply of another node. Raises the error of a failed command."""
-    if isinstance(reply, tuple):
-        if not reply[0]:
-            raise RequestLost("the reply has no outcome for the command")
-        return Applied(reply[0], reply[1], reply[2], changed_bytes=reply[3])
-    if reply.WhichOneof("body") == "failure":
-        raise from_failure(reply.failure, group)
-    answer = reply.propose
-    if position >= min(len(answer.outcomes), len(answer.terms), len(answer.log_times_ms)):
-        raise RequestLost("the reply has no outcome for the command")
-    outcome = answer.outcomes[position]
-    if not outcome:
-        raise from_failure(answer.failures[position], group)
-    changed_bytes = answer.changed_bytes[position] if answer.changed_bytes else 0
-    return Applied(outcome, answer.terms[position], answer.log_times_ms[position], changed_bytes=changed_bytes)
 
 
 def check_anchor(applied: Applied, command: Command) -> None:

@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
 )
 from ringhold.node.peers.exchange import RequestLost
-from ringhold.node.router.router import answer_in, applied_in
+from ringhold.node.router.forwarding import answer_in, applied_in
 
 PENDING_READS = 3
 

@@ -20,7 +20,7 @@ class SlowNode:
         self._server = machine.environment.client_network.servers[machine.grpc_address]
         self._handle_now = self._server.handle
         self._server.handle = self._handle
-        self._exchange = machine.node.gateway.router._exchange
+        self._exchange = machine.node.gateway.router._forwarder._exchange
         self._peer_service = self._exchange._server
         self._packed_server = self._exchange._packed_server
         self._exchange.start(self)

@@ -12,8 +12,8 @@ from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
 from ringhold.node.gateway.leader_service import PACKED_OUTCOME_BYTES_MAX
 from ringhold.node.peers.exchange import RequestLost
 from ringhold.node.replication.pending import KeysLocked, NotLeader
+from ringhold.node.router.forwarding import applied_in
 from ringhold.node.router.request_timing import stages_in
-from ringhold.node.router.router import applied_in
 from ringhold.node.statemachine.encoding import Verdict, decode_row
 from ringhold.node.statemachine.operations import READ, Command, encode_operation, encode_set, encode_transaction
 from ringhold.node.statemachine.steps import ATTEMPT_BYTES, part_id

@@ -15,8 +15,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.replication.pending import AnchorOutOfRange, DiskFullForNow, NotLeader, RecordLost
 from ringhold.node.router.failures import from_failure, to_failure
+from ringhold.node.router.forwarding import applied_in
 from ringhold.node.router.retries import RetryConfig
-from ringhold.node.router.router import applied_in
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
 from ringhold.node.statemachine.operations import Command, parse_command
