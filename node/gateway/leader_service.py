@@ -6,23 +6,15 @@ from functools import partial
 from math import inf
 from typing import Any, TypeAlias
 
-from ...api._internal.aggregates.aggregations import decode_aggregation
-from ...api._internal.filters.parsing import parse_filter
-from ...api._internal.indexes.index_definitions import FIELDS_MAX
-from ...api._internal.indexes.index_fields import IndexField
-from ...api._internal.values.paths import PATH_BYTES_MAX
 from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.errors import RingholdError
-from ...api.limits import MIB, Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import IndexCount, QueryReply, QueryRequest, ReadReply, Reply, Request
+from ...api.limits import Limits
+from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadReply, Reply, Request
 from ...ring.topology import SYSTEM_GROUP
 from ..peers.exchange import PackedAnswer, PackedRow, RequestLost, Respond
 from ..query.leader.local_query import LocalQueries
-from ..query.leader.sent_branches import bounds_in, branches_of
+from ..query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting
 from ..reading.assumed_indexes import CatalogDiffers
-from ..reading.projection import PATHS_MAX
-from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
-from ..reading.united_indexes import united_ranges
 from ..replication.groups import Groups, ReadMustWait
 from ..replication.pending import Applied, NotLeader, ReadAnswer
 from ..replication.proposals import Proposals
@@ -52,23 +44,7 @@ from ..statemachine.operations import (
     split_operation,
 )
 from ..statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
-from ..statemachine.query_spec import (
-    AggregateSpec,
-    CountProgress,
-    Output,
-    PageLimits,
-    QuerySpec,
-    RecordTest,
-    SortIndex,
-    Sorting,
-    Source,
-)
-from ..storage.keyspace import Bounds
 from ..watch.local_history import LocalHistory
-
-MATCHES_MAX = 100_000
-BYTES_MAX = 64 * MIB
-"""The limits of a query of another node, which may have larger pages than this one."""
 
 NOT_APPLIED = Applied(b"", 0, 0)
 """Takes the position of the outcome of a failed command in a reply."""
@@ -248,141 +224,21 @@ class LeaderService:
 
     async def query(self, sent: Request) -> Reply:
         request = sent.query
-        spec = query_spec(request)
+        spec = decode_query(request)
         query = self._queries.query_stale if request.stale else self._queries.query
         try:
             timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
             if request.sort.sort_id:  # so that `is_sorting` arrives in time
                 timeout_s /= 2
-            answer, refused, behind_ms, lost, counts = await query(request.groups[:], spec, timeout_s)
+            answer = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
             if request.sort.sort_id and (request.stale or all(map(self._groups.is_leader, request.groups))):
-                return Reply(query=QueryReply(is_sorting=True))
+                return Reply(query=encode_still_sorting())
             raise RequestLost("the query did not end in time") from error
         except CatalogDiffers as differs:
-            return Reply(query=QueryReply(catalog=differs.catalog.SerializeToString()))
-        reply = QueryReply(
-            pairs=[pair for pair, _ in answer.matches],
-            rows=[row for _, row in answer.matches] if request.with_records else (),
-            has_more=answer.has_more,
-            refused_groups=refused,
-            leader_hints=[self._groups.leader_hint(group)[0] or "" for group in refused],
-            behind_ms=behind_ms,
-            lost_groups=lost,
-            examined=answer.examined,
-            read_until=answer.read_until,
-            is_narrowed=answer.is_narrowed,
-            sort_work=answer.sort_work,
-            sort_ties=answer.sort_ties,
-            absent_sort_fields=answer.absent_sort_fields,
-            index_has_all_matches=answer.index_has_all_matches,
-            sorts_arrays_by_entries=request.HasField("sort"),
-        )
-        for group, pairs, last, indexes, values, mark in counts:
-            sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
-            reply.counts.add(
-                group=group,
-                pairs=pairs,
-                last=last,
-                mark=mark,
-                indexes=sizes,
-                values=[value for value, _ in values],
-                value_counts=[count for _, count in values],
-            )
-        return Reply(query=reply)
-
-
-def query_spec(request: QueryRequest) -> QuerySpec:
-    """Raises RingholdError for a query that no gateway sends."""
-    if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
-        raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
-    if len(set(groups := request.groups[:])) < len(groups):
-        raise RingholdError("UNKNOWN_REQUEST", "the query names a group twice")
-    if not (request.once and not request.united) <= len(request.where) <= FILTERS_MAX + 1 or (
-        request.all_indexes and (request.index or request.filter or not request.count_only)
-    ):
-        raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
-    if request.key_prefixes and not request.index:
-        raise RingholdError("UNKNOWN_REQUEST", "only the entries of an index are selected by prefixes of keys")
-    if len(request.ranges) > LISTED_RANGES_MAX or request.counted_fields > FIELDS_MAX:
-        raise RingholdError("UNKNOWN_REQUEST", "the query has too many ranges or fields")
-    if not request.index and (request.ranges or (request.hash_tag and not request.filter) or request.counted_fields):
-        raise RingholdError("UNKNOWN_REQUEST", "a scan has no ranges, hash tag or fields")
-    if request.merged_fields and (
-        request.merged_fields >= FIELDS_MAX or not request.ranges or not request.filter or request.count_only
-    ):
-        raise RingholdError("UNKNOWN_REQUEST", "the query can't merge these ranges")
-    if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
-        raise RingholdError("UNKNOWN_REQUEST", "the query has invalid paths")
-    united = branches_of(request) if request.united or request.order_fields else ()
-    return QuerySpec(
-        source=Source(
-            index=request.index,
-            bounds=Bounds(request.start, request.end),
-            descending=request.descending,
-            ranges=united_ranges(each.ranges for each in united) if united else bounds_in(request.ranges),
-            united=united,
-            order_fields=request.order_fields,
-            declared=dict(request.declared),
-            merged_fields=request.merged_fields,
-            outdated_from=request.outdated_from,
-            all_indexes=request.all_indexes,
-        ),
-        limits=PageLimits(matches_max=request.limit, bytes_max=request.bytes_max, examined_max=request.examined_max),
-        test=RecordTest(
-            where=[(each.start, each.end, *each.alternatives) for each in request.where],
-            hash_tag=request.hash_tag,
-            once=request.once,
-            once_last=request.once_last,
-            is_covered=request.is_covered,
-            needs_gapless_index=request.needs_gapless_index,
-            filter=parse_filter(request.filter) if request.filter else None,
-            key_prefixes=tuple(request.key_prefixes),
-        ),
-        result=Output(
-            with_records=request.with_records,
-            count_only=request.count_only,
-            counted_fields=request.counted_fields,
-            progress=count_progress(request) if request.count_mark else None,
-            fields=tuple(request.fields),
-            aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
-            sorting=sorting_of(request) if request.HasField("sort") else None,
-        ),
-    )
-
-
-def sorting_of(request: QueryRequest) -> Sorting:
-    """Raises RingholdError for a sort that no gateway sends."""
-    sent = request.sort
-    if request.count_only or request.HasField("aggregate") or not len(sent.inverted) < len(sent.fields) <= FIELDS_MAX:
-        raise RingholdError("UNKNOWN_REQUEST", "the sort has no order, or options of another query")
-    if any(place >= len(sent.fields) for place in sent.inverted):
-        raise RingholdError("UNKNOWN_REQUEST", "the sort inverts a field that it lacks")
-    fields = tuple(map(IndexField.parse, sent.fields))
-    index = None
-    if sent.HasField("index"):
-        given = sent.index
-        if not (request.index and request.filter and 0 < given.shared_fields <= min(given.fields, len(fields))):
-            raise RingholdError("UNKNOWN_REQUEST", "the index of the sort has none of its fields")
-        index = SortIndex(given.key_prefix, given.fields, given.shared_fields, frozenset(given.descending))
-    bounds = Bounds(sent.start, sent.end)
-    return Sorting(fields, frozenset(sent.inverted), sent.descending, sent.examined_max, bounds, index, sent.sort_id)
-
-
-def count_progress(request: QueryRequest) -> CountProgress:
-    """Raises RingholdError for a count that no gateway sends."""
-    is_count = request.count_only and not request.descending and not request.HasField("aggregate")
-    if not is_count or not (request.index or request.all_indexes) or len(request.groups) != 1:
-        raise RingholdError("UNKNOWN_REQUEST", "only the count of an index in one group can be continued")
-    return CountProgress(request.count_mark, request.count_last, request.count_prefix)
-
-
-def aggregate_spec(request: QueryRequest) -> AggregateSpec:
-    """Raises RingholdError for an aggregate that no gateway sends."""
-    sent = request.aggregate
-    if not request.count_only or request.descending or request.all_indexes or len(sent.after) > len(request.groups):
-        raise RingholdError("UNKNOWN_REQUEST", "the aggregate has options of another query")
-    return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after))
+            return Reply(query=encode_catalog(differs))
+        leader_hints = [self._groups.leader_hint(group)[0] or "" for group in answer.refused]
+        return Reply(query=encode_answer(answer, leader_hints, request))
 
 
 def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:

@@ -13,7 +13,7 @@ from pydantic import BaseModel, Field
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, Set
-from ringhold.node.gateway import leader_service
+from ringhold.node.query import wire
 from ringhold.node.query.execution import sort_warnings
 from ringhold.node.query.leader import indexed_sorts, sorting
 
@@ -134,10 +134,8 @@ async def test_not_null_sorts_an_array_by_the_elements_that_have_a_value(mixed):
 async def test_ascending_not_null_is_complete_with_leaders_of_0_6(monkeypatch):
     """They sort such an array as null, and do not say otherwise in their replies."""
     monkeypatch.setattr(sorting, "excludes_null", lambda *_: False)
-    reply_type = leader_service.QueryReply
-    monkeypatch.setattr(
-        leader_service, "QueryReply", lambda sorts_arrays_by_entries=False, **fields: reply_type(**fields)
-    )
+    reply_type = wire.QueryReply
+    monkeypatch.setattr(wire, "QueryReply", lambda sorts_arrays_by_entries=False, **fields: reply_type(**fields))
     async with client_of(3) as client:
         await store(client, {str(n): {"a": [{"b": n}, 4] if n % 2 else {"b": n}} for n in range(24)})
         await client.create_index("by_b", fields=["a.b"])

@@ -15,11 +15,9 @@ from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 
 from ....api._internal.slicing import per_slice
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
-from ....api.errors import InvalidRequest
 from ....api.limits import Limits
-from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request, SortQuery
-from ...reading.assumed_indexes import CatalogDiffers
-from ...reading.queries import GroupCount, IndexCount
+from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ...reading.queries import GroupCount
 from ...router.failures import UNANSWERED
 from ...router.lost_groups import LostReplicas, no_healthy_replica
 from ...router.records import incomplete_error
@@ -27,11 +25,10 @@ from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice
-from ...statemachine.catalog import decode_catalog
-from ...statemachine.query_spec import QuerySpec, Sorting
+from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
-from ..leader.sent_branches import add_ranges
 from ..planning.partitions import Reading
+from ..wire import decode_answer, encode_query
 
 SHORT_PAGES_MAX = 1e-4
 """The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
@@ -178,92 +175,15 @@ class PageQuestion(Question):
         return self._add(self.router.node_id, groups, await query(groups, self._share(groups)))
 
     def request(self, groups: Sequence[int]) -> Request:
-        spec = self._share(groups)
-        query = QueryRequest(
-            groups=groups,
-            stale=self.is_stale,
-            index=spec.source.index,
-            start=spec.source.bounds.start,
-            end=spec.source.bounds.end,
-            descending=spec.source.descending,
-            limit=spec.limits.matches_max,
-            with_records=spec.result.with_records,
-            bytes_max=spec.limits.bytes_max,
-            count_only=spec.result.count_only,
-            where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where],
-            examined_max=spec.limits.examined_max,
-            all_indexes=spec.source.all_indexes,
-            key_prefixes=spec.test.key_prefixes,
-        )
-        if (
-            spec.source.ranges
-            or spec.source.declared
-            or spec.test.hash_tag
-            or spec.result.counted_fields
-            or spec.result.fields
-            or spec.test.once
-        ):
-            query.fields.extend(spec.result.fields)
-            query.once = spec.test.once
-            add_ranges(query, spec.source)
-            query.declared.update(spec.source.declared)
-            query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
-        if spec.test.filter is not None:
-            query.filter = spec.test.filter.text
-            query.once_last = spec.test.once_last
-            query.is_covered = spec.test.is_covered
-            query.needs_gapless_index = spec.test.needs_gapless_index
-            query.merged_fields = spec.source.merged_fields
-        if spec.source.outdated_from:
-            query.outdated_from = spec.source.outdated_from
-        if spec.result.sorting is not None:
-            fill_sort(query.sort, spec.result.sorting)
-        if spec.result.progress is not None:
-            query.count_mark, query.count_last, query.count_prefix = spec.result.progress
-        if (aggregate := spec.result.aggregate) is not None:
-            query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
-            query.aggregate.prefix = aggregate.prefix
-            query.aggregate.hash_tag = aggregate.hash_tag
-            query.aggregate.after.update(
-                {group: aggregate.after[group] for group in groups if group in aggregate.after}
-            )
-            query.aggregate.SetInParent()
-        return Request(query=query)
+        return Request(query=encode_query(groups, self._share(groups), is_stale=self.is_stale))
 
     def is_pending(self, reply: Reply) -> bool:
         return reply.query.is_sorting
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
-        sent = reply.query
-        if sent.HasField("catalog"):
-            try:
-                raise CatalogDiffers(decode_catalog(sent.catalog))
-            except (ValueError, InvalidRequest):  # an invalid answer counts as none
-                return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
-        pairs, rows = sent.pairs[:], sent.rows[:]
-        if sent.is_sorting or (rows and len(rows) != len(pairs)):  # a late or invalid answer counts as none
+        if (answer := decode_answer(reply.query)) is None:  # a late or invalid answer counts as none
             return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
-        matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
-        counts = []
-        for count in sent.counts:
-            indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
-            values = list(zip(count.values, count.value_counts, strict=False))
-            counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
-        found = NodeMatches(
-            matches,
-            sent.has_more,
-            sent.examined,
-            sent.read_until,
-            sent.is_narrowed,
-            sent.sort_work,
-            sent.sort_ties,
-            sent.absent_sort_fields,
-            sent.index_has_all_matches,
-            not sent.sorts_arrays_by_entries,
-        )
-        behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
-        answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
-        return self._add(node, groups, answer, sent.leader_hints)
+        return self._add(node, groups, answer, reply.query.leader_hints)
 
     def fail(self, node: str, groups: Sequence[int], error: Exception) -> Refusals:
         if not isinstance(error, UNANSWERED):  # such as Overloaded: further rounds would add to the load
@@ -295,20 +215,6 @@ class PageQuestion(Question):
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
-
-
-def fill_sort(sent: SortQuery, sorting: Sorting) -> None:
-    sent.fields.extend(map(str, sorting.fields))
-    sent.inverted.extend(sorted(sorting.inverted))
-    sent.descending = sorting.descending
-    sent.examined_max = sorting.examined_max
-    sent.start, sent.end = sorting.bounds
-    sent.sort_id = sorting.id
-    if (index := sorting.index) is not None:
-        sent.index.key_prefix = index.key_prefix
-        sent.index.fields = index.fields
-        sent.index.shared_fields = index.shared_fields
-        sent.index.descending.extend(sorted(index.descending))
 
 
 def node_spec(

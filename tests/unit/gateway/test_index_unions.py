@@ -15,11 +15,10 @@ from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
-from ringhold.node.gateway.leader_service import query_spec
 from ringhold.node.query.leader.narrowing import narrowed
-from ringhold.node.query.leader.sent_branches import add_ranges
 from ringhold.node.query.planning.index_choice import parse_order
 from ringhold.node.query.planning.index_unions import UnionSearch, branches_of, united_part
+from ringhold.node.query.wire import decode_query, encode_query
 from ringhold.node.reading import merged_ranges
 from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
 from ringhold.node.reading.filtered_queries import filtered_query
@@ -80,9 +79,7 @@ def planned(definitions, wanted, order=(), limit=100, examined_max=1_000):
 
 
 def sent(spec):
-    request = QueryRequest(index=spec.source.index, limit=1, bytes_max=1, once=True, filter=spec.test.filter.text)
-    add_ranges(request, spec.source)
-    return request
+    return encode_query([], spec.with_limits(matches_max=1, bytes_max=1), is_stale=False)
 
 
 VALUES = (1, 2, 3, 4, "", "a", "a\0")
@@ -117,7 +114,7 @@ def check_seed(seed, seen):
         order = dice.choice(([], ["t"], ["-t"]))
         if (spec := planned(drawn, wanted, order, dice.choice((2, 100)), dice.choice((3, 1_000)))) is None:
             continue
-        assert query_spec(sent(spec)).source.united == spec.source.united
+        assert decode_query(sent(spec)).source.united == spec.source.united
         pairs = wide.pairs(spec)
         expected = sorted(key for key, value in documents.items() if spec.test.filter.matches(value))
         assert sorted(pair.partition(END)[2] for pair in pairs) == expected, (seed, wanted)
@@ -198,4 +195,4 @@ def test_a_leader_refuses_a_union_that_no_gateway_sends(damage):
     request = sent(planned(group_with(["a", "b"], []).definitions, {"$or": [{"a": 1}, {"b": 1}]}))
     request.MergeFrom(QueryRequest(**damage))
     with pytest.raises(RingholdError, match=r"unite|merge"):
-        query_spec(request)
+        decode_query(request)

@@ -11,9 +11,9 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InvalidRequest, RingholdError, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader_service import query_spec
 from ringhold.node.query.leader import local_query
 from ringhold.node.query.planning import named_index_planning
+from ringhold.node.query.wire import decode_query
 from ringhold.node.reading import queries
 from ringhold.node.storage.engine import ViewClosed
 
@@ -175,6 +175,6 @@ async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
 
 def test_the_query_of_a_node_names_each_group_once():
     """The first scan of a query would find the matches of a repeated group twice."""
-    assert query_spec(QueryRequest(groups=[1, 2], limit=1, bytes_max=1)).limits.matches_max == 1
+    assert decode_query(QueryRequest(groups=[1, 2], limit=1, bytes_max=1)).limits.matches_max == 1
     with pytest.raises(RingholdError, match="a group twice"):
-        query_spec(QueryRequest(groups=[1, 2, 1], limit=1, bytes_max=1))
+        decode_query(QueryRequest(groups=[1, 2, 1], limit=1, bytes_max=1))

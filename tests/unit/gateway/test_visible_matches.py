@@ -60,12 +60,12 @@ def matches_in(pages: list) -> list[kv_pb2.Match]:
 async def test_hidden_entries_change_no_page(is_mixed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not its matches, not its token, and not whether there is one. There are more of them than a node examines."""
     if is_mixed:
-        query_spec = leader_service.query_spec
+        decode_query = leader_service.decode_query
 
         def as_old_node(request):
-            return query_spec(request).with_test(key_prefixes=()).with_limits(examined_max=10_000)
+            return decode_query(request).with_test(key_prefixes=()).with_limits(examined_max=10_000)
 
-        monkeypatch.setattr(leader_service, "query_spec", as_old_node)
+        monkeypatch.setattr(leader_service, "decode_query", as_old_node)
     queries = [each for each in QUERIES if each.with_records or not is_mixed]
     async with small_cluster(limits=LIMITS) as cluster:
         await cluster.store(*OWN)

@@ -1,0 +1,329 @@
+"""The query format between nodes: `QueryRequest` and `QueryReply` of peer.proto, each encoder beside its decoder.
+
+A gateway (execution/scatter_gather.py) encodes the query and decodes the answer. A leader (gateway/leader_service.py)
+does the reverse. Nodes of different releases talk to each other, so both sides check what they decode.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from ...api._internal.aggregates.aggregations import decode_aggregation
+from ...api._internal.filters.parsing import parse_filter
+from ...api._internal.indexes.index_definitions import FIELDS_MAX
+from ...api._internal.indexes.index_fields import IndexField
+from ...api._internal.values.paths import PATH_BYTES_MAX
+from ...api._internal.wire.merge import NodeMatches
+from ...api.errors import InvalidRequest, RingholdError
+from ...api.limits import MIB
+from ...api.proto.ringhold.internal.v1 import peer_pb2
+from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
+from ..reading.assumed_indexes import CatalogDiffers
+from ..reading.projection import PATHS_MAX
+from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX, GroupCount, IndexCount
+from ..reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
+from ..statemachine.catalog import decode_catalog
+from ..statemachine.query_spec import (
+    AggregateSpec,
+    Branch,
+    CountProgress,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    SortIndex,
+    Sorting,
+    Source,
+)
+from ..storage.keyspace import Bounds
+from .leader.local_query import NodeAnswer
+
+MATCHES_MAX = 100_000
+BYTES_MAX = 64 * MIB
+"""The limits on a query from another node, which may be configured for larger pages than this one."""
+
+
+def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> QueryRequest:
+    """Build the request for some groups of one node. The conditions spare a plain query the cost of rare fields."""
+    query = QueryRequest(
+        groups=groups,
+        stale=is_stale,
+        index=spec.source.index,
+        start=spec.source.bounds.start,
+        end=spec.source.bounds.end,
+        descending=spec.source.descending,
+        limit=spec.limits.matches_max,
+        with_records=spec.result.with_records,
+        bytes_max=spec.limits.bytes_max,
+        count_only=spec.result.count_only,
+        where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where],
+        examined_max=spec.limits.examined_max,
+        all_indexes=spec.source.all_indexes,
+        key_prefixes=spec.test.key_prefixes,
+    )
+    if (
+        spec.source.ranges
+        or spec.source.declared
+        or spec.test.hash_tag
+        or spec.result.counted_fields
+        or spec.result.fields
+        or spec.test.once
+    ):
+        query.fields.extend(spec.result.fields)
+        query.once = spec.test.once
+        _encode_ranges(query, spec.source)
+        query.declared.update(spec.source.declared)
+        query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
+    if spec.test.filter is not None:
+        query.filter = spec.test.filter.text
+        query.once_last = spec.test.once_last
+        query.is_covered = spec.test.is_covered
+        query.needs_gapless_index = spec.test.needs_gapless_index
+        query.merged_fields = spec.source.merged_fields
+    if spec.source.outdated_from:
+        query.outdated_from = spec.source.outdated_from
+    if spec.result.sorting is not None:
+        _encode_sort(query.sort, spec.result.sorting)
+    if spec.result.progress is not None:
+        query.count_mark, query.count_last, query.count_prefix = spec.result.progress
+    if (aggregate := spec.result.aggregate) is not None:
+        query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
+        query.aggregate.prefix = aggregate.prefix
+        query.aggregate.hash_tag = aggregate.hash_tag
+        query.aggregate.after.update({group: aggregate.after[group] for group in groups if group in aggregate.after})
+        query.aggregate.SetInParent()
+    return query
+
+
+def decode_query(request: QueryRequest) -> QuerySpec:
+    """Return the query in a request. Raises RingholdError for one that no gateway sends."""
+    _check_query(request)
+    united = _decode_branches(request) if request.united or request.order_fields else ()
+    return QuerySpec(
+        source=Source(
+            index=request.index,
+            bounds=Bounds(request.start, request.end),
+            descending=request.descending,
+            ranges=united_ranges(each.ranges for each in united) if united else _decode_bounds(request.ranges),
+            united=united,
+            order_fields=request.order_fields,
+            declared=dict(request.declared),
+            merged_fields=request.merged_fields,
+            outdated_from=request.outdated_from,
+            all_indexes=request.all_indexes,
+        ),
+        limits=PageLimits(matches_max=request.limit, bytes_max=request.bytes_max, examined_max=request.examined_max),
+        test=RecordTest(
+            where=[(each.start, each.end, *each.alternatives) for each in request.where],
+            hash_tag=request.hash_tag,
+            once=request.once,
+            once_last=request.once_last,
+            is_covered=request.is_covered,
+            needs_gapless_index=request.needs_gapless_index,
+            filter=parse_filter(request.filter) if request.filter else None,
+            key_prefixes=tuple(request.key_prefixes),
+        ),
+        result=Output(
+            with_records=request.with_records,
+            count_only=request.count_only,
+            counted_fields=request.counted_fields,
+            progress=_decode_count_progress(request) if request.count_mark else None,
+            fields=tuple(request.fields),
+            aggregate=_decode_aggregate(request) if request.HasField("aggregate") else None,
+            sorting=_decode_sort(request) if request.HasField("sort") else None,
+        ),
+    )
+
+
+def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: QueryRequest) -> QueryReply:
+    """Build the reply to `request`. `leader_hints` has the presumed leader of each refused group, or "" if unknown."""
+    found, refused, behind_ms, lost, counts = answer
+    reply = QueryReply(
+        pairs=[pair for pair, _ in found.matches],
+        rows=[row for _, row in found.matches] if request.with_records else (),
+        has_more=found.has_more,
+        refused_groups=refused,
+        leader_hints=leader_hints,
+        behind_ms=behind_ms,
+        lost_groups=lost,
+        examined=found.examined,
+        read_until=found.read_until,
+        is_narrowed=found.is_narrowed,
+        sort_work=found.sort_work,
+        sort_ties=found.sort_ties,
+        absent_sort_fields=found.absent_sort_fields,
+        index_has_all_matches=found.index_has_all_matches,
+        sorts_arrays_by_entries=request.HasField("sort"),
+    )
+    for group, pairs, last, indexes, values, mark in counts:
+        sizes = [peer_pb2.IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
+        reply.counts.add(
+            group=group,
+            pairs=pairs,
+            last=last,
+            mark=mark,
+            indexes=sizes,
+            values=[value for value, _ in values],
+            value_counts=[count for _, count in values],
+        )
+    return reply
+
+
+def encode_catalog(differs: CatalogDiffers) -> QueryReply:
+    """Build the reply to a query that was planned with another index catalog than the leader's."""
+    return QueryReply(catalog=differs.catalog.SerializeToString())
+
+
+def encode_still_sorting() -> QueryReply:
+    """Build the reply that tells the gateway to ask again, because the sort is still running."""
+    return QueryReply(is_sorting=True)
+
+
+def decode_answer(sent: QueryReply) -> NodeAnswer | None:
+    """Return the answer in a reply; None if it is invalid or the node is still sorting. Raises CatalogDiffers."""
+    if sent.HasField("catalog"):
+        try:
+            raise CatalogDiffers(decode_catalog(sent.catalog))
+        except (ValueError, InvalidRequest):
+            return None
+    pairs, rows = sent.pairs[:], sent.rows[:]
+    if sent.is_sorting or (rows and len(rows) != len(pairs)):
+        return None
+    matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
+    counts = []
+    for count in sent.counts:
+        indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
+        values = list(zip(count.values, count.value_counts, strict=False))
+        counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
+    found = NodeMatches(
+        matches,
+        sent.has_more,
+        sent.examined,
+        sent.read_until,
+        sent.is_narrowed,
+        sent.sort_work,
+        sent.sort_ties,
+        sent.absent_sort_fields,
+        sent.index_has_all_matches,
+        not sent.sorts_arrays_by_entries,
+    )
+    behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
+    return NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
+
+
+def _check_query(request: QueryRequest) -> None:
+    if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
+        raise _invalid("the query has an invalid limit")
+    if len(set(groups := request.groups[:])) < len(groups):
+        raise _invalid("the query names a group twice")
+    conditions_min = 1 if request.once and not request.united else 0
+    misuses_all_indexes = request.all_indexes and (request.index or request.filter or not request.count_only)
+    if not conditions_min <= len(request.where) <= FILTERS_MAX + 1 or misuses_all_indexes:
+        raise _invalid("the query has invalid conditions")
+    if request.key_prefixes and not request.index:
+        raise _invalid("only the entries of an index are selected by prefixes of keys")
+    if len(request.ranges) > LISTED_RANGES_MAX or request.counted_fields > FIELDS_MAX:
+        raise _invalid("the query has too many ranges or fields")
+    if not request.index and (request.ranges or (request.hash_tag and not request.filter) or request.counted_fields):
+        raise _invalid("a scan has no ranges, hash tag or fields")
+    if request.merged_fields and (
+        request.merged_fields >= FIELDS_MAX or not request.ranges or not request.filter or request.count_only
+    ):
+        raise _invalid("the query can't merge these ranges")
+    if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
+        raise _invalid("the query has invalid paths")
+
+
+def _encode_ranges(query: QueryRequest, source: Source) -> None:
+    """For an `$or` over several indexes only the branches are sent, because the ranges follow from them."""
+    if not source.united:
+        query.ranges.extend(_encode_bounds(source.ranges))
+        return
+    query.order_fields = source.order_fields
+    for each in source.united:
+        query.united.add(
+            index=each.index,
+            ranges=_encode_bounds(each.ranges),
+            is_compound=each.is_compound,
+            merged_fields=each.merged_fields,
+            narrow_ranges=_encode_bounds(each.narrow_ranges or ()),
+            narrowed_place=None if each.narrow_ranges is None else each.narrowed_place,
+        )
+
+
+def _decode_branches(query: QueryRequest) -> list[Branch]:
+    sent = query.united
+    has_other_source = query.index != UNITED_INDEX or query.ranges or query.merged_fields or query.counted_fields
+    if not 0 < len(sent) <= BRANCHES_MAX or has_other_source or not query.filter:
+        raise _invalid("the query can't unite these indexes")
+    if sum([max(len(each.ranges), len(each.narrow_ranges)) for each in sent]) > LISTED_RANGES_MAX:
+        raise _invalid("the united indexes have too many ranges")
+    fields = query.order_fields + max([each.merged_fields for each in sent])
+    if fields > FIELDS_MAX or (query.order_fields and query.count_only):
+        raise _invalid("the query can't merge these indexes")
+    return [
+        Branch(
+            index=each.index,
+            ranges=_decode_bounds(each.ranges),
+            is_compound=each.is_compound,
+            merged_fields=each.merged_fields,
+            narrow_ranges=_decode_bounds(each.narrow_ranges) if each.HasField("narrowed_place") else None,
+            narrowed_place=each.narrowed_place,
+        )
+        for each in sent
+    ]
+
+
+def _encode_bounds(ranges: Sequence[Bounds]) -> list[EntryRange]:
+    return [EntryRange(start=start, end=end) for start, end in ranges]
+
+
+def _decode_bounds(ranges: Iterable[EntryRange]) -> list[Bounds]:
+    return [Bounds(each.start, each.end) for each in ranges]
+
+
+def _encode_sort(sent: SortQuery, sorting: Sorting) -> None:
+    sent.fields.extend(map(str, sorting.fields))
+    sent.inverted.extend(sorted(sorting.inverted))
+    sent.descending = sorting.descending
+    sent.examined_max = sorting.examined_max
+    sent.start, sent.end = sorting.bounds
+    sent.sort_id = sorting.id
+    if (index := sorting.index) is not None:
+        sent.index.key_prefix = index.key_prefix
+        sent.index.fields = index.fields
+        sent.index.shared_fields = index.shared_fields
+        sent.index.descending.extend(sorted(index.descending))
+
+
+def _decode_sort(request: QueryRequest) -> Sorting:
+    sent = request.sort
+    if request.count_only or request.HasField("aggregate") or not len(sent.inverted) < len(sent.fields) <= FIELDS_MAX:
+        raise _invalid("the sort has no order, or options of another query")
+    if any(place >= len(sent.fields) for place in sent.inverted):
+        raise _invalid("the sort inverts a field that it lacks")
+    fields = tuple(map(IndexField.parse, sent.fields))
+    index = None
+    if sent.HasField("index"):
+        given = sent.index
+        if not (request.index and request.filter and 0 < given.shared_fields <= min(given.fields, len(fields))):
+            raise _invalid("the index of the sort has none of its fields")
+        index = SortIndex(given.key_prefix, given.fields, given.shared_fields, frozenset(given.descending))
+    bounds = Bounds(sent.start, sent.end)
+    return Sorting(fields, frozenset(sent.inverted), sent.descending, sent.examined_max, bounds, index, sent.sort_id)
+
+
+def _decode_count_progress(request: QueryRequest) -> CountProgress:
+    is_count = request.count_only and not request.descending and not request.HasField("aggregate")
+    if not is_count or not (request.index or request.all_indexes) or len(request.groups) != 1:
+        raise _invalid("only the count of an index in one group can be continued")
+    return CountProgress(request.count_mark, request.count_last, request.count_prefix)
+
+
+def _decode_aggregate(request: QueryRequest) -> AggregateSpec:
+    sent = request.aggregate
+    if not request.count_only or request.descending or request.all_indexes or len(sent.after) > len(request.groups):
+        raise _invalid("the aggregate has options of another query")
+    return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after))
+
+
+def _invalid(message: str) -> RingholdError:
+    return RingholdError("UNKNOWN_REQUEST", message)
