@@ -1,11 +1,11 @@
-"""Answers DeleteMatches: each call deletes the keys in its token if they still match, and finds those of the next one.
+"""Serves DeleteMatches, which deletes the records that an index query finds, one page per call.
 
-As in delete_range.py, the token determines the commands completely. So a repeated page finds their outcomes (P3), and
-reports the same number.
+Each call deletes the keys in its page token, if they still match, and puts the next keys into the next token. The token
+determines the commands completely, so a repeated page finds their outcomes and reports the same count (P3).
 
-The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
-So a deletion that has taken several reads ends with a walk (key_walk.py). If a rebuild replaces an index of
-the query, the deletion begins again in the new index, where it finds only what is left.
+Keys are found in two phases. The first follows the order of the index, where a write can move a record behind the
+position. So if that phase took several reads, a *sweep* in the order of keys (key_walk.py) finds what it has missed.
+If a rebuild replaces an index of the query, the deletion starts over in the new index, which has only what is left.
 """
 
 from collections.abc import Sequence
@@ -42,17 +42,6 @@ def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[byte
     return common_prefixes((b"",) if user is None else user.prefixes[Right.READ], key_prefix)
 
 
-def each_once(plan: Plan) -> Plan:
-    """The plan in which a record matches only with its first entry. Its conditions alone select the records."""
-    spec = plan.spec
-    return plan._replace(spec=spec.with_test(where=[*spec.test.where, selected_entries(spec)], once=True))
-
-
-def found_by(position: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
-    """The conditions as they were when the token was made, so that a repeated page has the same commands (P3)."""
-    return list(map(with_rebuilt_id, spec.test.where, chain(position.rebuilt_ids, repeat(0))))
-
-
 class MatchDeletes:
     """Deletes the records that index queries find."""
 
@@ -65,7 +54,7 @@ class MatchDeletes:
     async def delete_page(
         self, request: kv_pb2.DeleteMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> kv_pb2.DeleteMatchesResponse:
-        """Raises as an index query. Raises Incomplete if the same request should be repeated."""
+        """Delete or count one page. Raises as an index query, and Incomplete if the request should be repeated."""
         if topology.feature_level < SELECTION_LEVEL:
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
         check_whole_index(request.query, request.whole_index)
@@ -82,30 +71,93 @@ class MatchDeletes:
             spec = spec.with_limits(matches_max=self._scatter_gather.limits.page_examined_max)
             selection = QuerySelection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
             if not request.dry_run:
-                return await self._page(request, selection, context)
+                return await self._delete_and_find_next(request, selection, context)
             if is_walk(request, topology):
-                return await self._walked(request, selection, context)
-            return await self._counted(request, selection, context)
+                return await self._list_keys(request, selection, context)
+            return await self._count_matches(request, selection, context)
 
         return await self._planner.run_selection(query, topology, deadline, answer, user)
+
+    async def _delete_and_find_next(
+        self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
+    ) -> kv_pb2.DeleteMatchesResponse:
+        plan, topology, deadline = selection.plan, context.topology, context.deadline
+        recheck_plan = _matching_once(plan)
+        test = recheck_plan.spec.test
+        checksum = plan_checksum(plan, "delete", request.key_prefix)
+
+        # Delete the keys in the token.
+        pending = start = PendingKeys(b"", [], b"")
+        if request.page_token:
+            prefixes = test.key_prefixes or b""
+            pending = self._deletes.decode(request.page_token, checksum, lambda key: key.startswith(prefixes))
+        count = await self._delete_pending(pending, recheck_plan, topology, deadline, context.user)
+        index_was_rebuilt = _conditions_of_token(pending, recheck_plan.spec) != list(test.where)
+        if index_was_rebuilt:
+            pending = start
+
+        # Find the next keys in the order of the index. Any entry finds its record, whose first may have been passed.
+        limits = Recheck.of(test.where, test.filter).page_limits(self._scatter_gather.limits)
+        keys: list[bytes] = []
+        index_token, sweep = b"", pending.sweep
+        if pending.following or pending is start:
+            index_checksum = plan_checksum(recheck_plan, request.query.WhichOneof("match") or "")
+            spec = replace(page_spec(plan, limits.matches_max, pending.following, index_checksum), limits=limits)
+            page = (await self._pipeline.page(selection, spec, context)).page
+            keys = [pair.partition(END)[2] for pair, _ in page.matches]
+            index_token = page_token.after_page(page, index_checksum)
+            # Even a first page takes several reads if it skips the entries of other keys.
+            took_several_reads = bool(pending.following) or selection.hides_keys
+            needs_sweep = not index_token and took_several_reads and can_move(plan.spec)
+            sweep = SweepPosition(0, len(plan.groups)) if needs_sweep else None
+
+        # After the end of the index, sweep for the records that have moved.
+        if sweep is not None and not keys:
+            walk = KeyWalk(scatter_gather=self._scatter_gather, selection=selection, deadline=deadline, limits=limits)
+            keys, reached = await walk.next_keys(sweep.as_walk(walk.prefixes))
+            sweep = None if reached is None else SweepPosition.of(reached, walk.prefixes)
+
+        if not keys and not index_token and sweep is None:
+            return kv_pb2.DeleteMatchesResponse(count=count)
+        anchored_keys = await self._deletes.anchored(keys, topology, deadline)
+        rebuilt_ids = tuple(map(rebuilt_id_in, test.where))
+        next_page = PendingKeys(self._deletes.new_request_id(), anchored_keys, index_token, sweep, rebuilt_ids)
+        return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=next_page.token(checksum))
+
+    async def _delete_pending(
+        self, pending: PendingKeys, plan: Plan, topology: Topology, deadline: float, user: Permissions | None
+    ) -> int:
+        """Delete those keys of a token that still match, and return their number. Raises CatalogDiffers."""
+        if not pending.keys and pending.sweep is None:
+            return 0
+        recheck = Recheck.of(_conditions_of_token(pending, plan.spec), plan.spec.test.filter)
+        # Nothing is deleted or scanned unless the indexes still mean what they did when they found the keys.
+        await self._check_indexes(plan, plan.groups[:1], deadline)
+        count = await self._deletes.delete(pending, recheck, topology, deadline, user) if pending.keys else 0
+        if plan.declared and count < len(pending.keys):
+            # A record may have lost its entry only because its partition has switched to a successor.
+            groups = {group_of_partition(partition_of(key, topology.partitions)) for _, key in pending.keys}
+            await self._check_indexes(plan, sorted(groups), deadline)
+        return count
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
         """Raises CatalogDiffers unless these groups have the indexes of the plan."""
         probe = plan.spec.with_source(bounds=NOTHING, ranges=()).with_limits(matches_max=1)
         await self._scatter_gather.gather(groups, probe, Reading(), deadline)
 
-    async def _walked(
+    async def _list_keys(
         self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
     ) -> kv_pb2.DeleteMatchesResponse:
-        """The walk alone, for a client that tests and deletes the records itself."""
+        """A dry run that lists the next matching keys, for a client that tests and deletes the records itself."""
         checksum = plan_checksum(selection.plan, "walk", request.key_prefix)
         keys, token = await self._pipeline.walk(selection, context, request.page_token, checksum)
         return kv_pb2.DeleteMatchesResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
-    async def _counted(
+    async def _count_matches(
         self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
     ) -> kv_pb2.DeleteMatchesResponse:
-        plan, token = each_once(selection.plan), request.page_token
+        """A dry run that counts the next matches, each record once."""
+        plan, token = _matching_once(selection.plan), request.page_token
         checksum = plan_checksum(plan, "count", request.key_prefix)
         if counts_pages(selection, context.topology, token, checksum):
             checksum = plan_checksum(plan, request.query.WhichOneof("match") or "")
@@ -122,57 +174,13 @@ class MatchDeletes:
             count=found.count, next_page_token=found.count_token, inexact=found.is_inexact
         )
 
-    async def _page(
-        self, request: kv_pb2.DeleteMatchesRequest, selection: QuerySelection, context: QueryContext
-    ) -> kv_pb2.DeleteMatchesResponse:
-        plan, topology, deadline = selection.plan, context.topology, context.deadline
-        rechecked = each_once(plan)
-        test = rechecked.spec.test
-        checksum = plan_checksum(plan, "delete", request.key_prefix)
-        position = beginning = PendingKeys(b"", [], b"")
-        if request.page_token:
-            prefixes = test.key_prefixes or b""
-            position = self._deletes.decode(request.page_token, checksum, lambda key: key.startswith(prefixes))
-        count = await self._delete_pending(position, rechecked, topology, deadline, context.user)
-        if found_by(position, rechecked.spec) != list(test.where):
-            position = beginning
-        limits = Recheck.of(test.where, test.filter).page_limits(self._scatter_gather.limits)
-        keys: list[bytes] = []
-        following, sweep = b"", position.sweep
-        if position.following or position is beginning:
-            # Every entry of a record must find it: one that is its first by now may lie behind the position.
-            of_pages = plan_checksum(rechecked, request.query.WhichOneof("match") or "")
-            spec = replace(page_spec(plan, limits.matches_max, position.following, of_pages), limits=limits)
-            page = (await self._pipeline.page(selection, spec, context)).page
-            keys = [pair.partition(END)[2] for pair, _ in page.matches]
-            following = page_token.after_page(page, of_pages)
-            # A page that skips the entries of other keys can consist of several reads.
-            is_one_read = not position.following and not selection.hides_keys
-            can_have_missed = not is_one_read and plan.spec.source.before_keys is None
-            sweep = SweepPosition(0, len(plan.groups)) if can_have_missed and not following else None
-        if sweep is not None and not keys:
-            walk = KeyWalk(scatter_gather=self._scatter_gather, selection=selection, deadline=deadline, limits=limits)
-            keys, reached = await walk.next_keys(sweep.as_walk(walk.prefixes))
-            sweep = None if reached is None else SweepPosition.of(reached, walk.prefixes)
-        if not keys and not following and sweep is None:
-            return kv_pb2.DeleteMatchesResponse(count=count)
-        anchored = await self._deletes.anchored(keys, topology, deadline)
-        rebuilt_ids = tuple(map(rebuilt_id_in, test.where))
-        pending = PendingKeys(self._deletes.new_request_id(), anchored, following, sweep, rebuilt_ids)
-        return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=pending.token(checksum))
 
-    async def _delete_pending(
-        self, position: PendingKeys, plan: Plan, topology: Topology, deadline: float, user: Permissions | None
-    ) -> int:
-        """Delete those keys of a token that still match, and return their number. Raises CatalogDiffers."""
-        if not position.keys and position.sweep is None:
-            return 0
-        recheck = Recheck.of(found_by(position, plan.spec), plan.spec.test.filter)
-        # Nothing is deleted or scanned unless the indexes still mean what they did when they found the keys.
-        await self._check_indexes(plan, plan.groups[:1], deadline)
-        count = await self._deletes.delete(position, recheck, topology, deadline, user) if position.keys else 0
-        if plan.declared and count < len(position.keys):
-            # A record may have lost its entry only because its partition has switched to a successor.
-            groups = {group_of_partition(partition_of(key, topology.partitions)) for _, key in position.keys}
-            await self._check_indexes(plan, sorted(groups), deadline)
-        return count
+def _matching_once(plan: Plan) -> Plan:
+    """The plan with its ranges as one more condition, so that a record matches once, and can be rechecked by key."""
+    spec = plan.spec
+    return plan._replace(spec=spec.with_test(where=[*spec.test.where, selected_entries(spec)], once=True))
+
+
+def _conditions_of_token(pending: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
+    """The query's conditions on the indexes that found the token's keys, so that a repeated page is the same (P3)."""
+    return list(map(with_rebuilt_id, spec.test.where, chain(pending.rebuilt_ids, repeat(0))))

@@ -1,7 +1,11 @@
-"""The edge of the pipeline for Query, which has criteria, and leaves the choice of an index to the planner.
+"""Serves the Query call, which gives a filter and an order, and leaves the choice of an index to the planner.
 
-A page token has the plan's choice, so a new index does not change the order of a query that has begun. It also has an
-*edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
+`QueryPages.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
+reads one page through the pipeline (pipeline.py) and builds the response.
+
+A *pair* is an index value with a key, and gives a match its position. A page token holds a `Cursor`: the chosen index,
+so that a new index does not reorder a running query, and an *edge*, which is a position between two pairs. A page reads
+forward from the edge, or backward if the token is that of a previous page.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -86,15 +90,8 @@ def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> Non
         raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
 
 
-def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
-    text = parse_filter(request.criteria.filter or "{}").identity
-    fields = [str(each).encode() for each in order.fields]
-    fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
-    return criteria_checksum(request, text, fields, descending=order.descending)
-
-
 def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptions | None:
-    """None if the query must not be sorted, as when it has begun by an index. Raises InvalidRequest."""
+    """The options of an in-memory sort; None if there must be none, as after a page in index order."""
     if not request.order_by or request.never_sort or (cursor.choice is not None and not cursor.read_by):
         return None
     if request.sort_fields and len(request.sort_fields) != len(request.order_by):
@@ -103,36 +100,8 @@ def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptio
     return SortOptions(cursor.read_by, fields, may_use_index=not request.with_read_token)
 
 
-def is_for_gaps(error: InvalidRequest) -> bool:
-    return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
-
-
-async def with_fallback_for_gaps(
-    run: Callable[..., Awaitable[queries_pb2.QueryResponse]],
-    preferences: Preferences,
-    request: queries_pb2.QueryRequest,
-) -> queries_pb2.QueryResponse:
-    """Run a query, and scan with a warning if the leaders refuse its index because that may lack a match."""
-    try:
-        return await run(preferences=preferences)
-    except InvalidRequest as error:
-        # Only its caller can begin a count again. A client whose share fails asks a gateway, and gets the warning.
-        if not is_for_gaps(error) or request.count_only or request.shares:
-            raise
-    response = await run(preferences=preferences._replace(choice=SCAN))
-    response.warnings.append(SCANS_FOR_GAPS)
-    return response
-
-
-def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
-    """The part of the bounds that a page reads from an edge on."""
-    if descending:
-        return Bounds(bounds.start, min(bounds.end or edge, edge) if edge else bounds.end)
-    return Bounds(max(bounds.start, edge), bounds.end)
-
-
 class QueryCall(msgspec.Struct, frozen=True):
-    """One request, and what follows from it alone."""
+    """A checked request, with the cursor at which its page begins and the checksum that its page tokens carry."""
 
     request: queries_pb2.QueryRequest
     context: QueryContext
@@ -140,7 +109,7 @@ class QueryCall(msgspec.Struct, frozen=True):
     checksum: bytes
 
     def is_mirrored(self, plan: Plan) -> bool:
-        """Whether the plan reads its pairs in the opposite direction from what the client expects."""
+        """Whether the plan reads its pairs in the reverse order of what the client expects (mirrored_pairs.py)."""
         if plan.definition is None or not plan.definition.descending:
             return False
         return (plan.spec.source.descending ^ self.request.reversed) != is_descending(self.request)
@@ -157,8 +126,7 @@ class QueryPages:
     async def page(
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
-        """Raises as the planner and `Pipeline`."""
-        limits = self._pipeline.scatter_gather.limits
+        """Return one page of records, of their count, or of a key walk. Raises as the planner and `Pipeline`."""
         reading = Reading(is_stale(request.consistency))
         context = QueryContext(topology, deadline, user, reading, request.shares, request.explain)
         if is_walk(request, topology):
@@ -167,35 +135,23 @@ class QueryPages:
             return await self._planner.run_criteria(
                 request.criteria, topology, deadline, user, walk, preferences=preferences
             )
-        if request.fields:
-            check_query_lists(request, limits)
-            check_paths(request.fields)
-        page_limit(request.limit, limits)
-        order = parse_order(request.order_by) if request.order_by else NO_ORDER
-        if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
-            raise invalid("a count has no order and no fields")
-        if request.count_only and request.offset:
-            raise invalid("a count has no offset")
-        checksum = checksum_of(request, order)
-        cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
-        if request.offset or cursor.skip:
-            check_offset(max(request.offset, cursor.skip), topology.feature_level)
-            skip = cursor.skip if request.page_token else request.offset
-            cursor = replace(cursor, skip=0 if request.start_at else skip)  # that pair comes after the skipped ones
-        if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
-            raise not_enabled(SORT_LEVEL, topology.feature_level)
-        if request.shares and cursor.is_backward:
-            raise invalid("there are no shares of a previous page: ask without `shares`")
-        answer = partial(self._answer, QueryCall(request, context, cursor, checksum))
-        counted_order = request.counted_order if request.count_only else ""
+        order, cursor, checksum = _parse_request(request, topology, self._pipeline.scatter_gather.limits)
         sort = sort_options(request, cursor)
-        preferences = Preferences(order, cursor.choice, reading, sort, counted_order, accepts_gap_refusal=True)
+        preferences = Preferences(
+            order=order,
+            choice=cursor.choice,
+            reading=reading,
+            sort=sort,
+            counted_order=request.counted_order if request.count_only else "",
+            accepts_gap_refusal=True,
+        )
+        answer = partial(self._answer, QueryCall(request, context, cursor, checksum))
         run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
         try:
-            return await with_fallback_for_gaps(run, preferences, request)
+            return await _run_or_scan(run, preferences, request)
         except LeaderNotUpgraded:
             without_index = preferences._replace(sort=sort and sort._replace(may_use_index=False))
-            return await with_fallback_for_gaps(run, without_index, request)
+            return await _run_or_scan(run, without_index, request)
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, context: QueryContext, planned: QueryPlan
@@ -207,30 +163,31 @@ class QueryPages:
         return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
-        request, plan, access = call.request, planned.plan, planned.access
+        """Read one page by a plan. The planner calls this again if the plan was made from an outdated catalog."""
+        request, plan, access, sort = call.request, planned.plan, planned.access, planned.sort
         response = queries_pb2.QueryResponse()
         selection = by_criteria(request.criteria, planned)
-        sort = planned.sort
-        first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
+        first_page = Cursor(planned.choice, read_by=sort.read_by if sort else ())
         if sort is not None and access is not None and access.definition.unique and access.whole_value is not None:
-            sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
+            sort = None  # one record needs no sort, and only its claim finds a unique value that moves (P19)
         if access is not None and has_claims(plan, call.context.topology) and access.has_whole_values:
+            # The query selects values of a unique index, whose claims say which records hold them.
             selection = replace(selection, claim_names=[plan.index_name])
             is_first_page = not (call.cursor.edge or request.start_at)
             if access.whole_value and is_first_page and not (selection.has_tag or call.context.reading.is_stale):
-                selection = replace(selection, claimed_by=selection.claim_names)
+                selection = replace(selection, claimed_by=selection.claim_names)  # one claim answers alone
             if request.stored_format:
                 definition = access.definition
                 response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
         if request.count_only:
             selection = await self._marked_if_covered(selection, planned, call.context.topology)
-            found = await self._count(call, selection, planned.choice, response)
+            found = await self._count_page(call, selection, planned.choice, response)
         else:
-            found = await self._records(call, selection, first, sort, response)
+            found = await self._records_page(call, selection, first_page, sort, response)
         if request.shares:
             set_choice(response.share, planned.choice)
         if request.stored_format:
-            response.first_page_token = token_of(first, call.checksum)
+            response.first_page_token = token_of(first_page, call.checksum)
         if planned.choice != SCAN and may_be_coalesced(selection, call.context):
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain:
@@ -241,7 +198,7 @@ class QueryPages:
     async def _marked_if_covered(
         self, selection: QuerySelection, planned: QueryPlan, topology: Topology
     ) -> QuerySelection:
-        """Lets the leaders count index entries without reading their records, and therefore in larger pages."""
+        """If the index entries alone prove the filter, let the leaders count them in larger pages, without records."""
         if planned.access is None or selection.claim_names or topology.feature_level < COVERED_COUNTS_LEVEL:
             return selection
         if not await with_pauses(is_covered(planned.filter, planned.access)):
@@ -250,75 +207,75 @@ class QueryPages:
         spec = spec.with_limits(matches_max=self._pipeline.scatter_gather.limits.page_counted_max)
         return replace(selection, plan=selection.plan._replace(spec=spec))
 
-    async def _count(
+    async def _count_page(
         self, call: QueryCall, selection: QuerySelection, choice: Choice, response: queries_pb2.QueryResponse
     ) -> QueryResult:
-        edge, context = call.cursor.edge, call.context
+        """Fill the response with one page of a count. In a count's cursor, `edge` holds the token of counts.py."""
+        position, context = call.cursor.edge, call.context
         checksum = plan_checksum(selection.plan, "count")
-        if selection.hides_keys and counts_pages(selection, context.topology, edge, checksum):
-            found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), context)
-            found.count, edge = len(found.page.matches), edge_after(found.page, descending=False)
-            found.is_inexact = can_move(selection.plan.spec)  # also one page can consist of several reads
+        if selection.hides_keys and counts_pages(selection, context.topology, position, checksum):
+            found = await self._pipeline.page(selection, self._page_spec(call, selection.plan), context)
+            found.count = len(found.page.matches)
+            found.is_inexact = can_move(selection.plan.spec)  # even one page can consist of several reads
+            next_position = edge_after(found.page, descending=False)
         else:
-            found = await self._pipeline.count(selection, context, edge, checksum)
-            edge = found.count_token
+            found = await self._pipeline.count(selection, context, position, checksum)
+            next_position = found.count_token
         describe(response, found, selection.plan, context.topology, call.checksum)
         if context.shares:
             response.share.count_checksum = checksum
-        if edge:
-            response.next_page_token = token_of(Cursor(choice, edge), call.checksum)
+        if next_position:
+            response.next_page_token = token_of(Cursor(choice, next_position), call.checksum)
         return found
 
-    async def _records(
+    async def _records_page(
         self,
         call: QueryCall,
         selection: QuerySelection,
-        first: Cursor,
+        first_page: Cursor,
         sort: PlannedSort | None,
         response: queries_pb2.QueryResponse,
     ) -> QueryResult:
-        """`first` is the position of the query's first page."""
+        """Fill the response with one page of records, and with the tokens of the pages before and after it."""
         cursor, plan = call.cursor, selection.plan
-        spec = self._spec_of(call, plan, sort and sort.sorting)
+        spec = self._page_spec(call, plan, sort and sort.sorting)
         try:
-            found, began_at, skip = await self._page(call, selection, spec)
+            found, start_edge, left_to_skip = await self._read_after_offset(call, selection, spec)
         except InvalidRequest as error:
-            if sort is None or error.reason != Reason.INDEX_NEEDED or is_for_gaps(error):
+            if sort is None or error.reason != Reason.INDEX_NEEDED or _is_gap_refusal(error):
                 raise
             raise sort.with_remedy(error) from None
-        # It does not say whether the page has taken several reads, which would tell of the hidden keys.
+        # Set even if the page took only one read, because the number of reads would reveal hidden keys.
         found.is_inexact = selection.hides_keys and can_move(plan.spec)
         describe(response, found, plan, call.context.topology, call.checksum)
         if sort is not None:
             response.warnings.extend(warnings_of(call.request, sort, found.sorted_parts))
         if cursor.skip:
-            response.skipped = cursor.skip - skip
-        edge = edge_after(found.page, descending=spec.source.descending)
+            response.skipped = cursor.skip - left_to_skip
+        end_edge = edge_after(found.page, descending=spec.source.descending)
         is_mirrored = call.is_mirrored(plan)
         if is_mirrored:
-            began_at, edge = mirrored_edge(began_at), mirrored_edge(edge)
-        if (began_at := began_at or cursor.edge) or found.page.more:
-            onward = edge and token_of(
-                replace(first, edge=edge, is_backward=cursor.is_backward, skip=skip), call.checksum
-            )
-            back = began_at and token_of(
-                replace(first, edge=began_at, is_backward=not cursor.is_backward), call.checksum
-            )
-            response.next_page_token = back if cursor.is_backward else onward
-            response.previous_page_token = onward if cursor.is_backward else back
+            start_edge, end_edge = mirrored_edge(start_edge), mirrored_edge(end_edge)
+        start_edge = start_edge or cursor.edge
+        if start_edge or found.page.more:  # otherwise this page is the only one
+            onward = replace(first_page, edge=end_edge, is_backward=cursor.is_backward, skip=left_to_skip)
+            back = replace(first_page, edge=start_edge, is_backward=not cursor.is_backward)
+            next_page, previous_page = (back, onward) if cursor.is_backward else (onward, back)
+            response.next_page_token = token_of(next_page, call.checksum) if next_page.edge else b""
+            response.previous_page_token = token_of(previous_page, call.checksum) if previous_page.edge else b""
         matches = found.page.matches[::-1] if cursor.is_backward else found.page.matches
         if not (spec.source.index or sort):
             # So that a client need not know the plan, a key counts as a pair without a value.
-            matches = _with_pairs(END.__add__, matches, response.share)
+            matches = _convert_pairs(END.__add__, matches, response.share)
         elif is_mirrored and call.request.stored_format:
-            matches = _with_pairs(mirrored_pair, matches, response.share)
+            matches = _convert_pairs(mirrored_pair, matches, response.share)
         if call.request.stored_format:
             fill_stored(response.stored, matches, with_records=True)
         else:
             await fill_messages(partial(_add_records, response), matches, plan)
         return found
 
-    async def _page(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> Skipped:
+    async def _read_after_offset(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> Skipped:
         context, scatter_gather = call.context, self._pipeline.scatter_gather
         if not call.cursor.skip:
             return Skipped(await self._pipeline.page(selection, spec, context), b"", 0)
@@ -330,17 +287,19 @@ class QueryPages:
         return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, scatter_gather.limits)
 
     def _sort_id(self, call: QueryCall) -> bytes:
-        """Without an id from the client, only the attempts of this gateway share their sorts."""
+        """The id by which a retry finds its running sort. Unless the client sends one, only this gateway knows it."""
         request, context = call.request, call.context
         if not request.sort_id:
-            return (
-                f"{self._pipeline.scatter_gather.router.node_id} {context.deadline} {next(self._sort_numbers)}".encode()
-            )
+            node_id = self._pipeline.scatter_gather.router.node_id
+            return f"{node_id} {context.deadline} {next(self._sort_numbers)}".encode()
         user = "" if context.user is None else context.user.user
         return sha256(msgspec.msgpack.encode([user, request.SerializeToString(deterministic=True)])).digest()
 
-    def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
-        """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
+    def _page_spec(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
+        """Narrow the plan's query to one page: its direction, its bounds from the cursor on, and its limits.
+
+        A record with several entries is placed by the same one in either direction. The plan has chosen which.
+        """
         request, source = call.request, plan.spec.source
         limits = self._pipeline.scatter_gather.limits
         descending = source.descending ^ request.reversed ^ call.cursor.is_backward
@@ -350,19 +309,19 @@ class QueryPages:
             start_at = start_at and stored_pair(start_at)
             if request.stored_format:
                 bytes_max = max(1, bytes_max // GROWTH_MAX)
-        bounds = from_edge((sorting or source).bounds, edge, descending=descending)
+        bounds = _bounds_from_edge((sorting or source).bounds, edge, descending=descending)
         if start_at:
             pair = start_at if source.index or sorting else start_at.removeprefix(END)
             bounds = bounds_from(bounds, pair, descending=descending)
         limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
-        if sorting is not None:
+        if sorting is not None:  # a sort reads its whole source, so the page's bounds apply to the sorted pairs
             sorting = replace(sorting, bounds=bounds, id=self._sort_id(call))
             bounds = source.bounds
             if not sorting.is_given_by_index and not call.cursor.skip:
                 limit = max(limit, min(request.sorted_limit, SORTED_PAGE_ITEMS_MAX))
         test = plan.spec.test
         if test.needs_gapless_index and request.page_token and sorting is None and not request.count_only:
-            # The first page has found no gap. A later one is a record that has moved out of the part still to be read.
+            # The first page found no gap in the index. A later gap is only a record that moved out of the unread part.
             test = replace(test, needs_gapless_index=False)
         return QuerySpec(
             source=replace(source, bounds=bounds, descending=descending),
@@ -372,6 +331,67 @@ class QueryPages:
         )
 
 
+def _parse_request(
+    request: queries_pb2.QueryRequest, topology: Topology, limits: Limits
+) -> tuple[Order, Cursor, bytes]:
+    """Return the order, the cursor at which the page begins, and the tokens' checksum. Raises for a bad request."""
+    if request.fields:
+        check_query_lists(request, limits)
+        check_paths(request.fields)
+    page_limit(request.limit, limits)
+    order = parse_order(request.order_by) if request.order_by else NO_ORDER
+    if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
+        raise invalid("a count has no order and no fields")
+    if request.count_only and request.offset:
+        raise invalid("a count has no offset")
+    checksum = _token_checksum(request, order)
+    cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
+    if request.offset or cursor.skip:
+        check_offset(max(request.offset, cursor.skip), topology.feature_level)
+        skip = cursor.skip if request.page_token else request.offset
+        cursor = replace(cursor, skip=0 if request.start_at else skip)  # `start_at` lies after the skipped matches
+    if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
+        raise not_enabled(SORT_LEVEL, topology.feature_level)
+    if request.shares and cursor.is_backward:
+        raise invalid("there are no shares of a previous page: ask without `shares`")
+    return order, cursor, checksum
+
+
+def _token_checksum(request: queries_pb2.QueryRequest, order: Order) -> bytes:
+    text = parse_filter(request.criteria.filter or "{}").identity
+    fields = [str(each).encode() for each in order.fields]
+    fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
+    return criteria_checksum(request, text, fields, descending=order.descending)
+
+
+def _is_gap_refusal(error: InvalidRequest) -> bool:
+    return error.reason == Reason.INDEX_NEEDED and error.message.startswith(INDEX_HAS_GAPS)
+
+
+async def _run_or_scan(
+    run: Callable[..., Awaitable[queries_pb2.QueryResponse]],
+    preferences: Preferences,
+    request: queries_pb2.QueryRequest,
+) -> queries_pb2.QueryResponse:
+    """Run a query. If the leaders refuse its index, which may lack matches of `$ne: null`, scan and warn instead."""
+    try:
+        return await run(preferences=preferences)
+    except InvalidRequest as error:
+        # Only the caller can restart a count. A client that asks for partial results falls back to a gateway.
+        if not _is_gap_refusal(error) or request.count_only or request.shares:
+            raise
+    response = await run(preferences=preferences._replace(choice=SCAN))
+    response.warnings.append(SCANS_FOR_GAPS)
+    return response
+
+
+def _bounds_from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
+    """The part of the bounds that a page reads from an edge on."""
+    if descending:
+        return Bounds(bounds.start, min(bounds.end or edge, edge) if edge else bounds.end)
+    return Bounds(max(bounds.start, edge), bounds.end)
+
+
 @lru_cache(maxsize=DEFINITIONS_MAX)
 def _claims_of(stored_name: str, fields: tuple[IndexField, ...], descending: frozenset[int]) -> kv_pb2.IndexClaims:
     """Returns what a client needs to route lookups in a unique index. Responses share it, so do not modify it."""
@@ -379,8 +399,8 @@ def _claims_of(stored_name: str, fields: tuple[IndexField, ...], descending: fro
     return kv_pb2.IndexClaims(name=stored_name, fields=len(paths), paths=paths, descending=sorted(descending))
 
 
-def _with_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:
-    """Converts the positions of the matches, and in place the position at which the share ends."""
+def _convert_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:
+    """Return the matches with converted pairs. Also converts, in place, the pair at which a partial result ends."""
     if share.read_until:
         share.read_until = convert(share.read_until)
     return [(convert(pair), row) for pair, row in matches]
