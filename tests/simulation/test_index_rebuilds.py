@@ -23,9 +23,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk import delete_matches, key_pages
 from ringhold.node.indexes import builder, coordinator, rights, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
-from ringhold.node.query.execution.key_walk import KeyWalk
+from ringhold.node.query.execution.key_walk import KeyWalk, WalkPosition
 from ringhold.node.query.execution.pipeline_types import QuerySelection
-from ringhold.node.query.execution.walk_positions import WalkPosition
 from ringhold.node.query.leader import local_query
 from ringhold.node.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.statemachine.catalog import load_catalog

@@ -21,14 +21,13 @@ from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
 from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
-from ...query.execution.key_walk import KeyWalk, walk_criteria
+from ...query.execution.key_walk import KeyWalk, WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key, plan_checksum
 from ...query.execution.scan_pages import scanned
 from ...query.execution.scatter_gather import ScatterGather
-from ...query.execution.walk_positions import WalkPosition
 from ...query.planning.criteria_planning import QueryPlan, check_criteria
-from ...query.planning.partitions import Reading
 from ...query.planning.planner import Planner
+from ...query.planning.plans import Reading
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import PageLimits
 from ...storage.keyspace import END, Bounds, bounds_from

@@ -23,13 +23,11 @@ from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...query.execution.counts import can_move, counts_pages
 from ...query.execution.index_pages import page_spec
-from ...query.execution.key_walk import KeyWalk, is_walk
+from ...query.execution.key_walk import KeyWalk, SweepPosition, is_walk
 from ...query.execution.pipeline import Pipeline
 from ...query.execution.pipeline_types import QueryContext, QuerySelection, plan_checksum
-from ...query.execution.walk_positions import SweepPosition
-from ...query.planning.partitions import Reading
 from ...query.planning.planner import Planner
-from ...query.planning.plans import Plan
+from ...query.planning.plans import Plan, Reading
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import QuerySpec, selected_entries
 from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id

@@ -21,7 +21,7 @@ from ....api.limits import KIB, MIB, Limits
 from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...query.execution.walk_positions import SweepPosition
+from ...query.execution.key_walk import SweepPosition
 from ...reading.queries import FILTERS_MAX
 from ...replication.pending import Applied
 from ...router.outcomes import applied_outcome

@@ -1,13 +1,16 @@
 """Answers PatchFirst in rounds: it finds the first match, notes that choice, and patches the record if it is unchanged.
 
 The notes make all attempts of a request send the same commands (first_notes.py). See docs/internals/query-execution.md.
+
+A collection must load an object before writing it (P18), so its client instead sets the first match conditionally on
+its version. It tries another record only after a definite refusal, and takes turns on the prefix after a conflict.
 """
 
 import asyncio
 import random
-from collections import deque
-from collections.abc import Awaitable, Callable
-from contextlib import nullcontext, suppress
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from statistics import median_low
 from typing import NamedTuple, TypeAlias
 
@@ -18,7 +21,7 @@ from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filt
 from ....api._internal.wire.commands import ANCHOR_WANTED
 from ....api._internal.wire.hash_tags import home_key_of
 from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
-from ....api.limits import Limits
+from ....api.limits import KIB, MIB, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
 from ....ring.access import Permissions
@@ -45,9 +48,14 @@ from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
 from ...transactions.plans import group_of_key
 from ...transactions.submitter import Submitter
 from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
-from .first_rivals import Attempt, Candidate, Cohort, Rivals
 from .key_pages import KeyPages
 from .patch_matches import refuse_filter_notation
+
+KEPT_BYTES_MAX = 4 * MIB
+"""Of the records that were patched last. A call that has read an earlier version of another one tries it in vain."""
+
+ENTRY_BYTES = KIB // 4
+
 
 CANDIDATES_MAX = 64
 """Of one read. Raising it: more rivals do without a second read, but each read is dearer."""
@@ -67,6 +75,114 @@ GATHERING_S_MAX = 0.25
 """How long calls gather for a read while the earlier ones are at work. Raising it: one slow call delays more others."""
 
 Query: TypeAlias = Callable[[QueryRequest, Topology, float, Permissions | None], Awaitable[QueryResponse]]
+
+
+class Candidate(NamedTuple):
+    """A record that has matched in this version."""
+
+    key: bytes
+    version: int
+
+
+class Cohort:
+    """Calls with the same query that share one read. It begins after the cohort `before`.
+
+    No call joins a read that has begun, so it is of a moment within each call (P4). If it fails, each reads alone.
+    """
+
+    def __init__(self, before: "Cohort | None") -> None:
+        self.before = before
+        self.members = 0
+        self.has_begun = False
+        self.candidates: list[Candidate] | None = None
+        self.has_read = asyncio.Event()
+        self.ended = asyncio.Event()
+
+
+class Attempt:
+    """One call's patch of a record. When it has `ended`, it has the new `version` and `value`, or the version 0."""
+
+    def __init__(self) -> None:
+        self.ended = asyncio.Event()
+        self.version = 0
+        self.value = b""
+
+
+class Rivals:
+    """Lets the calls at one gateway wait for each other, instead of all trying the same record.
+
+    That only saves work: the conditions of a patch keep it correct. Clients send all calls for one home to one gateway.
+    Without `skip_locked`, a call skips a record only if another call's result has a later version and fails its own
+    filter, which proves that the record stopped matching during the call.
+    """
+
+    def __init__(self) -> None:
+        self._calls: Counter[bytes] = Counter()
+        self._cohorts: dict[bytes, Cohort] = {}
+        self._running: dict[bytes, Attempt] = {}
+        self._succeeded: dict[bytes, Attempt] = {}
+        self._kept_bytes = 0
+
+    @contextmanager
+    def joined(self, home_key: bytes, query: bytes) -> Iterator[Cohort]:
+        """Counts a call. `query` stands for all that its read depends on."""
+        cohort = self._cohorts.get(query)
+        if cohort is None or cohort.has_begun:
+            cohort = self._cohorts[query] = Cohort(before=cohort)
+        cohort.members += 1
+        self._calls[home_key] += 1
+        try:
+            yield cohort
+        finally:
+            cohort.members -= 1
+            if not cohort.members:
+                cohort.ended.set()
+                if self._cohorts.get(query) is cohort:
+                    del self._cohorts[query]
+            self._calls[home_key] -= 1
+            if not self._calls[home_key]:
+                del self._calls[home_key]
+            if not self._calls:  # any later call reads the new versions itself
+                self._succeeded.clear()
+                self._kept_bytes = 0
+
+    def count(self, home_key: bytes) -> int:
+        """The calls that may want the same records."""
+        return self._calls[home_key]
+
+    def after(self, key: bytes, version: int) -> Attempt | None:
+        """An attempt that has replaced this version of a record, or else one that may be about to."""
+        done = self._succeeded.get(key)
+        return done if done is not None and done.version > version else self._running.get(key)
+
+    @contextmanager
+    def attempting(self, key: bytes) -> Iterator[None]:
+        """However the attempt ends, those that wait for it go on."""
+        assert key not in self._running, "a call waits for the attempt of its rival"
+        self._running[key] = Attempt()
+        try:
+            yield
+        finally:
+            self._running.pop(key).ended.set()
+
+    def succeeded(self, key: bytes, version: int, value: bytes) -> None:
+        """Within `attempting`: the record has been patched."""
+        attempt = self._running[key]
+        attempt.version = version
+        attempt.value = value
+        if key in self._succeeded:
+            self._forget(key)
+        self._succeeded[key] = attempt
+        self._kept_bytes += size_of(key, attempt)
+        while self._kept_bytes > KEPT_BYTES_MAX:
+            self._forget(next(iter(self._succeeded)))
+
+    def _forget(self, key: bytes) -> None:
+        self._kept_bytes -= size_of(key, self._succeeded.pop(key))
+
+
+def size_of(key: bytes, attempt: Attempt) -> int:
+    return ENTRY_BYTES + len(key) + len(attempt.value)
 
 
 class FirstCall(NamedTuple):

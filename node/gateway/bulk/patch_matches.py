@@ -25,10 +25,9 @@ from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
 from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
-from ...query.execution.key_walk import walk_criteria
+from ...query.execution.key_walk import WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key
 from ...query.execution.scatter_gather import ScatterGather
-from ...query.execution.walk_positions import WalkPosition
 from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
 from ...router.outcomes import applied_outcome, read_outcome

@@ -19,8 +19,8 @@ from ....ring.topology import Topology
 from ...statemachine.levels import check_notation_enabled, not_enabled
 from ...statemachine.query_spec import AggregateSpec
 from ..planning.criteria_planning import QueryPlan, check_criteria
-from ..planning.partitions import Reading
 from ..planning.planner import Planner
+from ..planning.plans import Reading
 from .pipeline import Pipeline
 from .subtotals import Progress, next_subtotals
 

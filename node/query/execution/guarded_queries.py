@@ -48,12 +48,11 @@ from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, 
 from ...statemachine.range_checks import PartitionDigests
 from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
 from ...transactions.turns import TransactionTurns
-from ..leader.absent_fields import AbsentFields
-from ..leader.sorting import sorted_query
+from ..leader.sorting import AbsentFields, sorted_query
 from ..planning.criteria_planning import Preferences, QueryPlan
 from ..planning.index_choice import Order, is_sorted_by, parse_order
-from ..planning.partitions import Reading
 from ..planning.planner import Planner
+from ..planning.plans import Reading
 from ..planning.request_filters import filter_in_time
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort

@@ -16,23 +16,31 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
-from ...router.records import fill_record
+from ...reading.continued_counts import BY_SCANNING, BY_SORTING
+from ...router.records import fill_record, incomplete_error
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
-from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    WHOLE_PAIR,
+    WHOLE_VALUE,
+    CountProgress,
+    Output,
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
-from ..planning.partitions import Reading, groups_of, reading_of
-from ..planning.plans import Plan
+from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of
 from .coalesced_lookups import may_be_coalesced
 from .counts import count_page
-from .entry_walk import next_entries
-from .key_walk import is_walk
+from .key_walk import WalkPosition, is_walk
 from .pipeline import Pipeline
 from .pipeline_types import QueryContext, QuerySelection, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
 from .scatter_gather import ScatterGather
-from .walk_positions import WalkPosition
+from .visible_matches import skipping_until
 
 
 async def index_page(
@@ -230,3 +238,55 @@ async def index_sizes(
     for name, entries, size in found.indexes:
         response.indexes.add(name=name, entries=entries, bytes=size)
     return response
+
+
+async def next_entries(
+    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, start: WalkPosition | None
+) -> tuple[list[bytes], WalkPosition | None]:
+    """List the next entries that a count would count, for a client that must test their records or keys itself.
+
+    Positions are those of `KeyWalk.next_keys`. Each read asks as many partitions as fit in a page.
+    """
+    clock, groups = scatter_gather.router.clock, len(selection.plan.groups)
+    stop_at = skipping_until(clock, context.deadline)
+    position = start or WalkPosition(0, groups)
+    while True:
+        pairs, position = await _read_entries(scatter_gather, selection, context, position)
+        if position.done >= groups:
+            return pairs, None
+        if pairs or clock.now() >= stop_at:
+            return pairs, position
+
+
+async def _read_entries(
+    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, position: WalkPosition
+) -> tuple[list[bytes], WalkPosition]:
+    plan = selection.plan
+    if not (groups := plan.groups[position.done : position.done + position.span]):
+        raise page_token.damaged_token()
+    if len(groups) == 1:
+        return await _read_entries_by_key(scatter_gather, selection, context, groups, position)
+    limit = scatter_gather.limits.page_examined_max
+    spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
+    page = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).merge(spec, groups)
+    if page.more:
+        return [], replace(position, span=len(groups) // 2)
+    return [pair for pair, _ in page.matches], position.after_groups()
+
+
+async def _read_entries_by_key(
+    scatter_gather: ScatterGather,
+    selection: QuerySelection,
+    context: QueryContext,
+    groups: Sequence[int],
+    position: WalkPosition,
+) -> tuple[list[bytes], WalkPosition]:
+    progress = CountProgress(BY_SCANNING if position.must_scan else BY_SORTING, position.last_key, selection.key_prefix)
+    spec = selection.plan.spec.with_result(count_only=True, counted_fields=WHOLE_PAIR, progress=progress)
+    count = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).counts.get(groups[0])
+    if count is None or not count.mark:  # an invalid answer of a node
+        raise incomplete_error(groups)
+    pairs = [pair for pair, _ in count.values]
+    if not count.last:
+        return pairs, position.after_groups()
+    return pairs, replace(position, last_key=count.last, must_scan=count.mark == BY_SCANNING)

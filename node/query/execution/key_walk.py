@@ -6,13 +6,16 @@ See docs/internals/query-execution.md.
 """
 
 from collections.abc import Sequence
+from typing import Annotated
 
+import msgspec
 from msgspec.structs import replace
 
 from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.hash_tags import has_hash_tag
 from ....api._internal.wire.merge import Page, truncate_to_bytes
+from ....api._internal.wire.positions import Natural
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
@@ -20,15 +23,61 @@ from ...reading.queries import FILTERS_MAX
 from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from ..planning.criteria_planning import QueryPlan
-from ..planning.partitions import Reading
+from ..planning.plans import Reading
 from .pipeline_types import QuerySelection, by_criteria
 from .scatter_gather import ScatterGather
 from .visible_matches import skipping_until
-from .walk_positions import WalkPosition
 
 SORTED_KEYS_MAX = 4_096
 """So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
 and lowering it has more partitions scanned."""
+
+
+class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
+    """The first `done` groups of a plan have been passed, and in the next `span` the keys up to `last_key`.
+
+    `must_scan`: these groups have more matches in the index than one read returns.
+    """
+
+    done: Annotated[int, msgspec.Meta(ge=0)]
+    span: Annotated[int, msgspec.Meta(ge=1)]
+    last_key: bytes = b""
+    must_scan: bool = False
+
+    def after_groups(self) -> "WalkPosition":
+        return WalkPosition(self.done + self.span, self.span)
+
+
+class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
+    """A `walk`, after the four fields by which a gateway of release 0.3.0 continues it. Its own tokens have only those.
+
+    `done` counts the passed groups, and `span` those that the next read asks. With a span of 0 the next group is
+    scanned: the keys after `last_key` under the prefix with the number `prefix`, and then the later prefixes.
+    Each translation may go back, and never skips a key. A deletion does not mind meeting a key twice.
+    """
+
+    done: Natural
+    span: Natural
+    prefix: Natural = 0
+    last_key: bytes = b""
+    walk: WalkPosition | None = None
+
+    @classmethod
+    def of(cls, walk: WalkPosition, prefixes: Sequence[bytes]) -> "SweepPosition":
+        if not walk.must_scan or walk.span > 1:
+            return cls(walk.done, walk.span, walk=walk)
+        left = (place for place, each in enumerate(prefixes) if each >= walk.last_key[: len(each)])
+        return cls(walk.done, 0, next(left, len(prefixes)), walk.last_key, walk)
+
+    def as_walk(self, prefixes: Sequence[bytes]) -> WalkPosition:
+        if self.walk is not None:
+            return self.walk
+        if self.span:
+            return WalkPosition(self.done, self.span)
+        before = [each[:-1] for each in prefixes[self.prefix :]]
+        if not before:
+            return WalkPosition(self.done + 1, 1)
+        return WalkPosition(self.done, 1, min([self.last_key or before[0], *before[1:]]), must_scan=True)
 
 
 def is_walk(

@@ -25,7 +25,7 @@ from ....ring.topology import Topology, partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import without
-from ..planning.partitions import PageRequest
+from ..planning.plans import PageRequest
 from .counts import must_be_continued
 from .pipeline_types import QueryContext, QueryResult
 from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec

@@ -19,16 +19,14 @@ from ..leader.local_query import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .explanations import explain_gathering, explained
-from .key_walk import KeyWalk
+from .key_walk import KeyWalk, WalkPosition
 from .partial_results import NO_SHARE, read_share
 from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
-from .route_counts import RouteCounts
 from .scatter_gather import GatheredPage, ScatterGather
 from .sort_warnings import sorted_records
 from .unique_lookup import UniqueLookups
 from .unique_values import Settling, unique_values
 from .visible_matches import visible_page
-from .walk_positions import WalkPosition
 
 
 class LeaderNotUpgraded(Exception):
@@ -224,3 +222,19 @@ class Pipeline:
         if spec.test.key_prefixes:  # else the user may read nothing
             found.page = await visible_page(spec, read, scatter_gather.router.clock, context.deadline)
         return found
+
+
+class RouteCounts:
+    """Counts a gateway's pages by their route. A page that a client merges is one `share` on each leader."""
+
+    def __init__(self) -> None:
+        self.pages = {"claim": 0, "one_partition": 0, "all_partitions": 0, "share": 0}
+
+    def add_lookup(self) -> None:
+        self.pages["claim"] += 1
+
+    def add_share(self) -> None:
+        self.pages["share"] += 1
+
+    def add_read(self, *, has_tag: bool) -> None:
+        self.pages["one_partition" if has_tag else "all_partitions"] += 1

@@ -15,8 +15,7 @@ from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
 from ...reading.queries import IndexCount
 from ..planning.criteria_planning import QueryPlan
-from ..planning.partitions import Reading
-from ..planning.plans import Plan
+from ..planning.plans import Plan, Reading
 from .scatter_gather import GatheredPage
 
 PAGE_ITEMS_DEFAULT = 100

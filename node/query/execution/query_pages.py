@@ -50,9 +50,8 @@ from ..leader.local_query import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
 from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order
-from ..planning.partitions import Reading
 from ..planning.planner import Planner
-from ..planning.plans import Plan
+from ..planning.plans import Plan, Reading
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort, SortOptions
 from .coalesced_lookups import may_be_coalesced

@@ -21,8 +21,7 @@ from ...runtime.slices import ITEM_WORK
 from ...statemachine.encoding import decode_row
 from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
-from ..planning.partitions import groups_of, reading_of
-from ..planning.plans import Plan
+from ..planning.plans import Plan, groups_of, reading_of
 from ..planning.request_filters import filter_of
 from .counts import is_aggregated
 from .pipeline import Pipeline

@@ -27,7 +27,7 @@ from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice
 from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
-from ..planning.partitions import Reading
+from ..planning.plans import Reading
 from ..wire import decode_answer, encode_query
 
 SHORT_PAGES_MAX = 1e-4

@@ -18,8 +18,7 @@ from ....ring.topology import partition_of_group
 from ...reading.queries import GroupCount
 from ...router.records import incomplete_error
 from ...statemachine.query_spec import AggregateSpec
-from ..planning.partitions import Reading
-from ..planning.plans import Plan
+from ..planning.plans import Plan, Reading
 from .scatter_gather import PAGES_GATHERED_MAX, GatheredPage, ScatterGather
 
 

@@ -30,8 +30,7 @@ from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, escape, leading_fields
 from ...transactions.claims import group_of_claim
 from ...transactions.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
-from ..planning.partitions import Reading
-from ..planning.plans import Plan, probe_of
+from ..planning.plans import Plan, Reading, probe_of
 from ..planning.request_filters import filter_in_time
 from .explanations import explain_gathering, explained
 from .pipeline_types import QueryContext, QueryResult, QuerySelection

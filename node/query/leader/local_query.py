@@ -14,9 +14,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ....api._internal.indexes.sort_orders import GAP_CAUSES
-from ....api._internal.slicing import Sliced, per_slice
+from ....api._internal.slicing import NEEDS_PAUSE, Sliced, per_slice
 from ....api._internal.wire.merge import NodeMatches, response_bytes
 from ....api.errors import InvalidRequest, Overloaded, Reason
+from ....api.limits import MIB
 from ....ring.topology import group_of_partition
 from ...reading.aggregates import NodeAggregate, aggregate_in_slices
 from ...reading.assumed_indexes import check_assumed, is_as_assumed, with_public_names
@@ -36,16 +37,29 @@ from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
-from ...storage.engine import EngineView, ViewClosed
+from ...storage.engine import Engine, EngineView, ViewClosed
+from ...storage.warming import Warming
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
 from .indexed_sorts import indexed_sort
-from .kept_views import KeptViews
 from .narrowing import narrowed
-from .page_warming import PageWarming
 from .passes import Passes
 from .running_sorts import RunningSorts
 from .sorting import sorted_query
+
+KEPT_VIEWS_MAX = 16
+"""Together with the views of running queries, these stay below the number of views that an engine allows."""
+
+KEPT_S_MAX = 3.0
+"""Raising it serves slower callers, and lets an abandoned count keep old rows alive for longer."""
+
+VIEW_AGE_S_MAX = 300.0
+"""An older view is not kept again. Else a caller that repeats a page would keep RocksDB from ever freeing its files."""
+
+
+WARMED_BYTES_MAX = MIB
+"""The most that one pause prefetches. A page may have room for only the first of many large records."""
+
 
 Result = TypeVar("Result")
 
@@ -141,7 +155,7 @@ class LocalQueries:
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self._led: tuple[int, ...] = ()
         self._passes = Passes(open_view=self._open_view, check=self._check_for_pass)
-        self._kept_views: KeptViews[ViewedGroups] = KeptViews()
+        self._kept_views = KeptViews()
         self._running_sorts = RunningSorts(supervisor=supervisor, reusable_bytes=reusable_bytes)
         self.refused = 0
 
@@ -502,3 +516,58 @@ def max_behind_ms(behind_ms: Iterable[int | None]) -> int | None:
             return None
         furthest = max(furthest, age)
     return furthest
+
+
+class PageWarming:
+    """Prefetches the records of one query's page during its pauses, because the read itself can't await.
+
+    `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/warming.py.
+    """
+
+    def __init__(self, *, engine: Engine, warming: Warming, pause: Callable[[], Awaitable[None]]) -> None:
+        self._engine = engine
+        self._warming = warming
+        self._pause = pause
+        self._keys: Sequence[bytes] = ()
+
+    def announce(self, keys: Sequence[bytes]) -> Sliced[None]:
+        self._keys = self._warming.cold_keys(keys)
+        if self._keys:
+            yield NEEDS_PAUSE
+
+    async def pause(self) -> None:
+        keys, self._keys = self._keys, ()
+        if keys:
+            await self._engine.warm(keys, bytes_max=WARMED_BYTES_MAX)
+        await self._pause()
+
+
+class KeptViews:
+    """Keeps the view of a count for its next page, so that a large partition is counted quickly even under writes.
+
+    Without its view, a count starts the partition over. Several counts may keep a view for the same group and mark.
+    """
+
+    def __init__(self) -> None:
+        self._kept: dict[EngineView, tuple[int, bytes, ViewedGroups, float, asyncio.TimerHandle]] = {}
+
+    def keep(self, group: int, mark: bytes, view: EngineView, viewed: ViewedGroups, opened_at: float) -> bool:
+        """Take over the view, unless there is no room. If the oldest gave way, many counts would all lose theirs."""
+        loop = asyncio.get_running_loop()
+        if len(self._kept) >= KEPT_VIEWS_MAX or loop.time() >= opened_at + VIEW_AGE_S_MAX:
+            return False
+        self._kept[view] = group, mark, viewed, opened_at, loop.call_later(KEPT_S_MAX, self._drop, view)
+        return True
+
+    def take(self, group: int, mark: bytes) -> tuple[EngineView, ViewedGroups, float] | None:
+        """The caller must close the view, or keep it again. The engine may have closed it already."""
+        for view, (kept_group, kept_mark, viewed, opened_at, timer) in self._kept.items():
+            if (kept_group, kept_mark) == (group, mark):
+                timer.cancel()
+                del self._kept[view]
+                return view, viewed, opened_at
+        return None
+
+    def _drop(self, view: EngineView) -> None:
+        del self._kept[view]
+        view.close()

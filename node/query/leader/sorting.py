@@ -4,6 +4,7 @@ The answer looks like that of an index on the order's fields, so gateways merge 
 docs/internals/query-execution.md.
 """
 
+import json
 from bisect import bisect_right, insort
 from collections.abc import Callable, Sequence
 from functools import cached_property
@@ -11,9 +12,12 @@ from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
+from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.field_values import NotIndexable, Row
+from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.indexes.sort_values import sort_values
-from ....api._internal.slicing import WORK_PER_STEP, Sliced
+from ....api._internal.slicing import WORK_PER_STEP, Sliced, Surcharge
+from ....api._internal.values.paths import path_text
 from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import MIB
@@ -23,8 +27,7 @@ from ...statemachine.encoding import value_in_row
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after, make_pair
 from ..planning.field_bounds import ANY_VALUE, Scope, Values, values_of
-from ..planning.index_choice import excludes_null
-from .absent_fields import AbsentFields
+from ..planning.index_choice import excludes_null, own_path
 
 SORT_WORK_MAX = 128 * MIB
 """For one page on all nodes together (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""
@@ -179,3 +182,36 @@ class SortedPage:
         if not allowed and excludes_null(self._sorting.fields[0], root):
             allowed.append(ANY_VALUE)  # [NaN, 5] has the place of its index entry, or an indexed sort would miss it
         return [([edge for span in each.spans for edge in span], each.has_null) for each in allowed]
+
+
+class AbsentFields:
+    """Tracks in `bits` the sort fields that no record has, as they may be typos. Null and defaults count as present."""
+
+    def __init__(self, fields: Sequence[IndexField]) -> None:
+        self._tests = {}
+        for place, field in enumerate(fields):
+            path = own_path(field)
+            try:
+                exists = parse_filter(json.dumps({path_text(path): {"$exists": True}}))
+            except InvalidRequest:  # a name that only an order can have, so there is no warning for it
+                continue
+            if not field.has_substitutes:
+                name = b"" if path[-1].isdigit() else path[-1].encode()
+                self._tests[1 << place] = name, exists
+        self.bits = sum(self._tests)
+
+    def look_in(self, value: bytes) -> Sliced[None]:
+        for bit, (name, exists) in self._tests.items():
+            may_have_name = name in value or (not name.isascii() and b"\\" in value)
+            if self.bits & bit and may_have_name and (yield from _uncounted(exists.matches_sliced(value))):
+                self.bits &= ~bit
+
+
+def _uncounted(steps: Sliced[bool]) -> Sliced[bool]:
+    """A warning must not push a sort over its limit of work."""
+    try:
+        while True:
+            step = next(steps)
+            yield Surcharge(step) if type(step) is int else step
+    except StopIteration as end:
+        return bool(end.value)

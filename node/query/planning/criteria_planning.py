@@ -34,16 +34,32 @@ from ...statemachine.levels import check_length_enabled, check_notation_enabled,
 from ...statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
-from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, needs_index, why_scanned
+from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, named, needs_index, why_scanned
 from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, own_path, parse_order, serves_not_null
-from .index_obstacles import named
 from .index_unions import branches_of, has_branches, united_part
-from .partitions import Reading, groups_of
 from .plan_cache import FILTER_SHAPES_MAX, is_usual_text, ranked, serves_any_value
-from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, LookupPlan, Plan, Probe, assumed_ids, not_ready
+from .plans import (
+    EDGE_BYTES_MAX,
+    KnownCatalog,
+    KnownIndex,
+    LookupPlan,
+    Plan,
+    Probe,
+    Reading,
+    assumed_ids,
+    groups_of,
+    not_ready,
+)
 from .selection_ranges import bounds_of_keys, invalid
-from .sort_indexes import best_sort_index
-from .sort_planning import PlannedSort, SortOptions, before_sorts, is_for_lack_of_index, planned_sort, without_source
+from .sort_planning import (
+    PlannedSort,
+    SortOptions,
+    before_sorts,
+    best_sort_index,
+    is_for_lack_of_index,
+    planned_sort,
+    without_source,
+)
 
 SCAN = 0
 """The `choice` of a plan without an index."""

@@ -16,7 +16,6 @@ from ...statemachine.catalog import READY
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Edges, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import NOTHING, Bounds, entry_range
-from .partitions import Reading, reading_of
 from .plans import (
     EDGE_BYTES_MAX,
     KnownCatalog,
@@ -24,10 +23,12 @@ from .plans import (
     Plan,
     PlanShape,
     Probe,
+    Reading,
     assumed_ids,
     definition_in,
     not_ready,
     probe_of,
+    reading_of,
     stored_name_in,
 )
 from .request_filters import filter_of

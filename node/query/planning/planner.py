@@ -18,8 +18,7 @@ from ...reading.assumed_indexes import CatalogDiffers
 from ...statemachine.query_spec import QuerySpec
 from .criteria_planning import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
 from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPlanning
-from .partitions import Reading
-from .plans import KnownCatalog, Plan, Probe
+from .plans import KnownCatalog, Plan, Probe, Reading
 
 Answer = TypeVar("Answer")
 Planned = TypeVar("Planned")

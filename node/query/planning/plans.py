@@ -1,25 +1,49 @@
 """What a gateway knows of the declared indexes, and the plans that it makes by that (planner.py)."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
 
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api._internal.indexes.prefix_table import PrefixTable
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import MIB
 from ....api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
+from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
+from ....ring.topology import Topology, group_of_partition
 from ...reading.assumed_indexes import serving_in
+from ...router.records import is_stale
 from ...statemachine.catalog import DROPPING, FAILED, definition_of
 from ...statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
 from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import NOTHING, entry_range
-from .partitions import Reading
 from .plan_cache import FilterShapes
 from .request_filters import filter_identity
 
+PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
+
+
 EDGE_BYTES_MAX = MIB
 """For the bounds of all ranges of a query, which each node gets, and each operation of a deletion has."""
+
+
+class Reading(Struct):
+    """Which replicas may answer, and whether all partitions must. A planner ends `is_stale` if replicas disagree."""
+
+    is_stale: bool = False
+    allows_partial: bool = False
+
+
+def reading_of(request: PageRequest) -> Reading:
+    """Raises InvalidRequest."""
+    return Reading(is_stale(request.consistency), request.allow_partial)
+
+
+def groups_of(topology: Topology) -> Sequence[int]:
+    """The groups of all partitions, in order."""
+    return range(group_of_partition(0), group_of_partition(topology.partitions))
 
 
 class KnownIndex(NamedTuple):

@@ -11,7 +11,7 @@ from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
 from ringhold.node.query.execution.counts import decode_count_position
-from ringhold.node.query.leader.sort_positions import SortPositions
+from ringhold.node.query.leader.indexed_sorts import SortPositions
 from ringhold.node.statemachine.query_spec import SortIndex, Sorting
 from ringhold.node.storage.keyspace import Bounds, bounds_after, make_pair, prefix_bounds, split_pair
 

@@ -16,8 +16,8 @@ from ringhold.api._internal.wire.positions import Cursor, position_in
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.node.query.execution.counts import Begun
+from ringhold.node.query.execution.key_walk import SweepPosition, WalkPosition
 from ringhold.node.query.execution.mirrored_pairs import mirrored_edge, stored_edge
-from ringhold.node.query.execution.walk_positions import SweepPosition, WalkPosition
 from ringhold.node.query.planning.field_bounds import Scope
 from ringhold.node.query.planning.index_advice import Unserved, advice_on, needs_index
 from ringhold.node.query.planning.index_choice import access_to, parse_order

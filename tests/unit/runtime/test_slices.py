@@ -30,7 +30,7 @@ MAY_FINISH = {
     "api/_internal/documents/merge_patch.py: charged": "passes the work on",
     "api/_internal/filters/patterns.py: limited": "passes the work on",
     "api/_internal/filters/patterns.py: within_work_limit": "passes the work on",
-    "node/query/leader/absent_fields.py: _uncounted": "passes the work on",
+    "node/query/leader/sorting.py: _uncounted": "passes the work on",
     "node/statemachine/cost.py: counting": "passes the work on",
     "node/reading/filtered_queries.py: test": "passes the work on",
     "node/reading/queries.py: projected": "passes the work on",
