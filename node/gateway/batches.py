@@ -41,7 +41,7 @@ from ..transactions.mutations import (
 from ..transactions.submitter import Submitter
 
 OPERATION_WORK = 256
-"""Of passing a light operation on. A batch that exceeds a slice waits for its turn before it begins."""
+"""The work of passing on one light operation. A batch that exceeds a time slice yields before it begins."""
 
 LIGHT_OPERATION_BYTES_MAX = 256
 """The work of parsing is not counted for so small an operation."""
@@ -50,10 +50,10 @@ READS_PER_WAVE = 64
 """Partitions that a batch reads at a time. The leader of each may read one record in vain, to learn its size."""
 
 WAVE_S_MAX = 0.25
-"""Then the next wave begins in any case, so that partitions without a leader do not fail the reads of others."""
+"""After this time the next wave begins anyway, so that partitions without a leader do not fail other reads."""
 
 READ_OVERCOMMIT = 4
-"""The shares of a wave add up to this multiple of the room in the response. Lowering it: more reads need a turn."""
+"""The byte budgets of a wave add up to this multiple of the response's limit. Lower: more reads take turns."""
 
 KeysAt: TypeAlias = list[tuple[int, bytes]]
 """Keys to read, each after the position of its operation in the batch."""
@@ -90,7 +90,7 @@ class BatchCommand(msgspec.Struct):
 
 
 def share_keys(commands: Sequence[BatchCommand]) -> bool:
-    """Whether two change the same key, so that a retry of the first could overtake the second."""
+    """Whether two commands change the same key, so that a retry of the first could overtake the second."""
     keys = [set(map(key_of, each.operations)) for each in commands]
     return len(set().union(*keys)) < sum(map(len, keys))
 
@@ -128,10 +128,10 @@ class BatchInProgress:
         self._gathering: ResponseReservation | None = None
         self._large_read = asyncio.Lock()
         self._filling: Slice | None = None
-        """The reads of a large batch share it, because the answers of many partitions arrive together."""
+        """The time slice that all reads of a large batch share, because their answers arrive together."""
 
     async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: ResponseMemory) -> kv_pb2.BatchResponse:
-        """See `Gateway.batch`. The records that it reads take `room`."""
+        """Run the batch as `Gateway.batch` describes. The records that it reads count toward `room`."""
         response = kv_pb2.BatchResponse()
         self._results = [response.results.add() for _ in range(len(request.operations))]
         self._is_large = len(self._results) > per_slice(OPERATION_WORK)
@@ -195,7 +195,7 @@ class BatchInProgress:
                 work += step_work if operation.HasField("patch") else 0  # it may have been parsed to its end
 
     def _add_mutation(self, position: int, asked: MutationRequest, shared_id: bytes, topology: Topology) -> int:
-        """Check it, and add it to its command. Returns the work beyond that of a light one. Raises RingholdError."""
+        """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
         command = self._command_for(partition_of(asked.key, topology.partitions), asked, shared_id)
         if getattr(asked, "return_previous", False):
             raise previous_not_allowed()
@@ -250,7 +250,7 @@ class BatchInProgress:
     async def _read_partition(self, partition: int, stale: bool, items: KeysAt) -> None:
         """Read the keys of a batch in one partition, while the response has room (P12).
 
-        Partitions are read concurrently, each up to its share of the room. Those that need more then take turns. The
+        Partitions are read concurrently, each within its own byte budget. Those that need more then take turns. The
         first record that does not fit ends all reading.
         """
         share = self._bytes_max * READ_OVERCOMMIT // min(len(self._reads), READS_PER_WAVE)
@@ -339,7 +339,7 @@ class BatchInProgress:
             await self._run_independent(commands)
 
     def _linked(self, commands: Sequence[BatchCommand]) -> list[int]:
-        """The positions of the commands under the caller's id, if several. Only the first would notice its reuse."""
+        """The positions of the commands with the caller's id, if several. Only the first would detect a reused id."""
         if not self._callers_id:
             return []
         positions = [
@@ -362,7 +362,7 @@ class BatchInProgress:
             self._fill(command, outcome, topology)
 
     async def _run_independent(self, commands: Sequence[BatchCommand]) -> None:
-        """Run commands that are independent of each other. A leader parses those that it gets at once (P8)."""
+        """Run commands that may apply in any order, in portions, because a leader parses each at once (P8)."""
         slices = cut_by_work(commands) if self._is_large else [commands]
         if len(slices) == 1:
             await self._run_at_once(commands)

@@ -1,8 +1,8 @@
 """Serves the requests of clients: checks them, routes them to the groups, and builds the ringhold.v1 responses.
 
-Any node can be the gateway of any request. Deadlines are points on the node's clock. Invalid input is rejected before
+Any node can be the gateway of any request. Deadlines are times on the node's clock. Invalid input is rejected before
 anything else happens (P9). Errors are those of api/errors.py. `user` is the caller, None if the cluster has no users.
-Its rights have been checked.
+The server has already checked its permissions.
 """
 
 import random
@@ -102,7 +102,7 @@ REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayHost:
-    """What a gateway needs of its node. `topology` returns the newest one."""
+    """What a gateway needs from its node. `topology` returns the newest topology."""
 
     groups: Groups
     proposals: Proposals
@@ -133,7 +133,7 @@ def router_of(host: GatewayHost) -> Router:
 
 
 class Gateway:
-    """Serves reads and mutations of every key, wherever its partition is led, and builds all parts of this package.
+    """Serves client calls for any key, wherever its leader is. It builds the router and the services on top of it.
 
     The node keeps `leader_cache` up to date, and passes the requests of other gateways to `leader`.
     """
@@ -241,7 +241,7 @@ class Gateway:
     async def mutate(
         self, request: MutationRequest, deadline: float, user: Permissions | None = None
     ) -> MutationResponse:
-        """Execute one of the `MUTATIONS`, and return the response of its kind.
+        """Execute a Set, a Delete or another of the `MUTATIONS`, and return the response of its kind.
 
         Raises InvalidRequest, Unavailable, InDoubt, Overloaded, and the errors of `refusal_of`.
         """
@@ -264,7 +264,7 @@ class Gateway:
             except ValueError as error:
                 raise unreadable("the outcome of the command", error) from error
             response = mutation.response(version=result.version, header=header, previous=previous)
-        else:
+        else:  # a plain write: one command, which the submitter passes to the router
             request_id, topology = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._topology()
             operation, owner = operation_of(request, self.limits), owner_at(topology.feature_level, user)
             check_enabled(operation, topology.feature_level)
@@ -283,7 +283,7 @@ class Gateway:
         return response
 
     async def _anchor(self, command: Command, partition: int, deadline: float) -> None:
-        """For a caller that has chosen the id, and so may repeat the request at any gateway."""
+        """Anchor a command whose caller has chosen its id, and so may repeat the request at any gateway."""
         group = group_of_partition(partition)
         (anchor_ms,) = await first_attempts_ms(self.router, group, [command.request_id], command.owner, deadline)
         if command.anchor_ms == ANCHOR_WANTED:
@@ -293,7 +293,7 @@ class Gateway:
     async def _patch_and_read(
         self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
     ) -> kv_pb2.PatchResponse:
-        """A transaction, as for `return_previous`."""
+        """Patch a record and return it. This is a transaction, whose outcome keeps the record for a retry."""
         steps = [operation_of(request, self.limits), encode_operation(READ, request.key)]
         outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
         if outcome.results and outcome.results[-1].refusal:
@@ -308,7 +308,7 @@ class Gateway:
     async def transact(
         self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.TransactResponse:
-        """Raises the errors of its mutations."""
+        """Run a transaction, in one partition or across several. Raises the errors of its mutations."""
         feature_level = self._topology().feature_level
         fit_edits_to_level(request, self.limits, feature_level)
         lists = operations_of(request, self.limits)
@@ -379,6 +379,7 @@ class Gateway:
     async def _index_page(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None
     ) -> kv_pb2.GetByIndexResponse:
+        """Plan the query, and let `index_page` read a page by that plan. The coalescer may merge similar calls."""
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
         answer = partial(index_page, self._pipeline, request, topology, deadline, user)

@@ -1,4 +1,4 @@
-"""Serves the requests of other nodes: reads, commands, queries, scans and changes for the groups of this node."""
+"""The receiving side of forwarding: serves other nodes' reads, commands and queries for the groups of this node."""
 
 import asyncio
 from collections.abc import Coroutine, Sequence
@@ -50,7 +50,7 @@ NOT_APPLIED = Applied(b"", 0, 0)
 """Takes the position of the outcome of a failed command in a reply."""
 
 UNCOUNTED_BYTES_MAX = 512
-"""Commands are checked until an iteration of the event loop has had its slice. Those up to this size never wait."""
+"""Checking commands yields after a time slice. Commands up to this size do not count, and never wait."""
 
 PACKED_OUTCOME_BYTES_MAX = 1024
 """A larger outcome gets a reply of its own, which counts toward the limits on unsent replies."""
@@ -62,7 +62,7 @@ Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
 class LeaderService:
     """Answers reads immediately, commands when they are applied, and queries when all rows are read.
 
-    Its public methods are for the table of `PeerService`.
+    `PeerService` calls the handlers. `read_now` and `propose_now` serve packed calls (router/forwarding.py).
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class LeaderService:
         self._history = history
         self._limits = limits
         self._checking = IterationSlice(now=clock.now, work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
-        """One frame can bring many requests."""
+        """The time slice for checking commands, shared because one frame can bring many requests."""
         self._commit_timer = CommitTimer(groups.is_leader)
 
     def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
@@ -173,7 +173,7 @@ class LeaderService:
     async def _propose_in_slices(
         self, sent: Request, checked: list[Checked], respond: Respond, deadline: float
     ) -> None:
-        """Only the checks pause (P8). If the leadership changed between two proposals, their order would be lost."""
+        """Check commands with pauses (P8), then propose all at once, so that a new leader can't reorder them."""
         groups, commands = sent.propose.groups, sent.propose.commands
         loop = asyncio.get_running_loop()
         await next_slice()
@@ -300,7 +300,7 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
 
 
 def may_wait(encoded: bytes) -> bool:
-    """After a pause, the step of a transaction could lock its keys behind the request that ends the transaction."""
+    """Whether a command's check may pause. A delayed transaction step could lock keys after its transaction ends."""
     return len(encoded) > UNCOUNTED_BYTES_MAX and encoded[0] != STEP
 
 

@@ -1,5 +1,7 @@
 """Gives all attempts of a request that has an id, but no anchor, the same anchor: the log time of the first (P3).
 
+An *anchor* is the log time from which a request's outcome is kept for retries.
+
 Resolving an unknown request stores the log time under its id, and every repetition returns that time. This serves as a
 *note* that is written once, with commands that the replicas of every release know. A note needs an anchor itself, so
 log time is divided into *periods* as long as the window. The first attempt leaves its note in the next period, where
@@ -21,7 +23,7 @@ NO_ANCHORS = (0, ANCHOR_WANTED)
 
 
 def wanted_anchor(anchor_ms: int) -> RingholdError:
-    """The answer to ANCHOR_WANTED. A client asks, because it must know the anchor to resolve a lost attempt."""
+    """The error that tells a client its anchor. It asks with ANCHOR_WANTED, so that it can resolve a lost attempt."""
     message = "nothing was applied: send the request again with the anchor of this error"
     return error_for(Reason.REQUEST_EXPIRED, message, {"anchor": str(anchor_ms)})
 
@@ -52,7 +54,7 @@ async def first_attempts_ms(
 
 
 def _anchor_ms(present_ms: int, following_ms: int, start_ms: int, now_ms: int) -> int:
-    """Chooses between the notes of two periods. One that was written within its own period only says that none was."""
+    """Choose the anchor from the notes of two periods. A note written within its own period is only a placeholder."""
     expired_ms = now_ms - DEDUPE_WINDOW_MS
     if expired_ms < present_ms < start_ms:
         return present_ms

@@ -1,4 +1,4 @@
-"""Ends the waits for commits on this node that take too long. One timer serves all, because almost none does."""
+"""Times out the commands that wait for a commit on this node. One timer serves all, because few ever time out."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -8,15 +8,15 @@ from ..peers.exchange import WORKING_CHECK_S, RequestLost
 from ..replication.pending import Applied
 
 INTERVAL_S_MIN = 0.005
-"""Each run visits all waits. So a wait may last this much longer than its timeout."""
+"""The least time between two runs, each of which visits all waits. A wait may end this much too late."""
 
 
 class CommitTimer:
-    """A wait lasts for its timeout, and then for up to its overtime while this node `leads` the group."""
+    """Ends each wait after its timeout, or after up to its overtime more while this node `leads` the group."""
 
     def __init__(self, leads: Callable[[int], bool]) -> None:
         self.waits: dict[asyncio.Future[Applied], tuple[int, float, float]] = {}
-        """The group, the time of the next check and the deadline of each outcome. Its caller removes it."""
+        """The group, next check time and deadline of each outcome. Whoever adds an entry removes it."""
         self._leads = leads
         self._timer: asyncio.TimerHandle | None = None
         self._due_at = inf

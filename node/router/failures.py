@@ -6,10 +6,10 @@ from ..peers.exchange import RequestLost, RequestNotSent
 from ..replication.pending import AnchorOutOfRange, DiskFullForNow, KeysLocked, LeadershipLost, NotLeader, RecordLost
 
 UNANSWERED = (NotLeader, RequestNotSent, RequestLost)
-"""The request has not reached a leader, or its reply was lost. Another attempt, or another node, may answer it."""
+"""The errors of a request that reached no leader or lost its reply. Another attempt or node may succeed."""
 
 NOT_APPENDED = (NotLeader, RequestNotSent, AnchorOutOfRange, RingholdError)
-"""After these a command is not in the log, and never will be."""
+"""The errors after which a command is not in the log, and never will be."""
 
 PEER_ERRORS = (*NOT_APPENDED, RequestLost, LeadershipLost)
 """All that a request can raise, on the node that sends it and on the one that serves it."""

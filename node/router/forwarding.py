@@ -60,7 +60,7 @@ class Forwarder:
     def send_read(
         self, leader: str, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float, deadline: float
     ) -> Awaitable[Reply | PackedRow]:
-        """A read of one key is packed with others."""
+        """Start a linearizable read on the leader, packed if it has one key. `answer_in` decodes the reply."""
         overtime_s = self._retry_policy.overtime_s(timeout_s, deadline)
         if len(keys) == 1 and not bytes_max and self._may_pack(leader, deadline):
             is_working = partial(self.is_working, leader, (group,))
@@ -73,9 +73,10 @@ class Forwarder:
     def send_commands(
         self, leader: str, proposals: Sequence[RoutedCommand], timeout_s: float, overtime_s: float
     ) -> asyncio.Future[Reply] | asyncio.Future[Reply | PackedOutcome]:
-        """A single small command is packed with others. The steps of transactions are not, to keep their order."""
+        """Start commands on the leader, packed if there is only one and it is small. `applied_in` decodes the reply."""
         first = proposals[0]
         command = first.command
+        # The steps of transactions are never packed, so that they keep their order.
         is_plain = len(proposals) == 1 and command.step is None and len(command.operations) <= PACKED_COMMAND_BYTES_MAX
         if is_plain and self._may_pack(leader, first.deadline):
             is_working = partial(self.is_working, leader, (first.group,))
@@ -111,7 +112,7 @@ class Forwarder:
     def _send(
         self, node_id: str, request: Request, timeout_s: float, overtime_s: float, led: Sequence[int] | None
     ) -> "asyncio.Future[Reply]":
-        """See `Exchange.request`. If the connection to the node is down, the request goes through another one."""
+        """Start a request as `Exchange.request` does, through a relay if the connection to the node is down."""
         if self._liveness.is_isolated:  # a connection on which nothing arrives may still seem to be open
             raise RequestNotSent("this node has no connection to any other node")
         is_working = None if led is None else partial(self.is_working, node_id, led)
@@ -136,7 +137,7 @@ class Forwarder:
         return await self._exchange.request(target, relayed, request.timeout_ms / 1000)
 
     def _may_pack(self, leader: str, deadline: float) -> bool:
-        """A call needs a request of its own if it is traced, or may need a relay."""
+        """Whether a call may be packed. It needs a request of its own if it is traced, or may need a relay."""
         is_traced = deadline in self._timings.traceparents
         return not is_traced and self.is_connected(leader) and not self._liveness.is_isolated
 

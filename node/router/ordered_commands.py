@@ -1,6 +1,6 @@
 """Runs commands of one group in their order, because they share a key or a request id of the caller.
 
-If each command waited for the outcome of the one before, each would cost a write cycle. Instead, one request proposes
+If each command waited for the outcome of the one before, each would cost a group commit. Instead, one request proposes
 many commands. The leader appends them in their order and stops at the first one that it refuses. A new leader can only
 remove entries from the end of the log. So a command is in the log only if all commands before it are.
 
@@ -10,8 +10,8 @@ commands that an earlier attempt has appended are applied where they are first i
 A command may be in the log and still get no outcome, because of a patch, a lock, a unique index or a full table of
 outcomes. Each command after such a one names its predecessor.
 
-A command that ends without an outcome may still be applied later: a copy may be under way, or the client may repeat the
-batch. So the commands behind it are not run either.
+A command that ends without an outcome may still be applied later: a duplicate may be in flight, or the client may
+repeat the batch. So the commands behind it are not run either.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
 
 FINAL_VERDICTS = (Verdict.APPLIED, Verdict.ABORTED, Verdict.REUSED, Verdict.READ_ONLY)
-"""These come from a stored outcome, so no later copy of the command can change a record."""
+"""The verdicts of stored outcomes, after which no duplicate of the command can change a record."""
 
 Outcome: TypeAlias = Applied | BaseException
 """What an attempt of a command returned or raised."""
@@ -129,7 +129,7 @@ async def attempt_in_order(router: Router, group: int, commands: Sequence[Comman
 
 
 async def propose_here(router: Router, group: int, commands: Sequence[Command], timeout_s: float) -> list[Outcome]:
-    """Raises TimeoutError."""
+    """Propose commands in order on this node, and wait for their outcomes. Raises TimeoutError."""
     pending: list[asyncio.Future[Applied]] = []
     rejected: list[Outcome] = []
     after: Command | None = None

@@ -9,7 +9,7 @@ from .records import unreadable
 
 
 def read_outcome(applied: Applied) -> Outcome:
-    """Raises InDoubt (UNKNOWN) if the outcome can't be decoded."""
+    """Decode the outcome of a command. Raises InDoubt (UNKNOWN) if it is unreadable."""
     try:
         return decode_outcome(applied.outcome)
     except ValueError as error:
@@ -17,7 +17,7 @@ def read_outcome(applied: Applied) -> Outcome:
 
 
 def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
-    """Return the outcome, which has this number of changes unless None. Raises the error of any verdict but APPLIED."""
+    """Return the outcome, which must have `changes` results unless that is None. Raises unless it is APPLIED."""
     outcome = read_outcome(applied)
     if outcome.verdict is not Verdict.APPLIED:
         raise_verdict(applied, outcome)
@@ -28,7 +28,7 @@ def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
 
 
 def raise_verdict(applied: Applied, outcome: Outcome) -> NoReturn:
-    """Raise the error of another verdict than APPLIED. `outcome` is that of `applied`."""
+    """Raise the error for a verdict other than APPLIED. `outcome` is `applied` in decoded form."""
     details = {"log_time_ms": str(applied.log_time_ms)}
     match outcome.verdict:
         case Verdict.EXPIRED:
@@ -46,9 +46,10 @@ def raise_verdict(applied: Applied, outcome: Outcome) -> NoReturn:
 
 
 def check_room(applied: Applied) -> None:
-    """Raises Overloaded if the command had no room for its outcome. An earlier attempt may still find some.
+    """Raise if the partition could not run the command now. An earlier attempt in flight may still be applied.
 
-    Raises Unavailable or Mispredicted if it must be derived again, which the next attempt does. Raises KeysLocked.
+    Raises Overloaded if a table is full, KeysLocked, and Unavailable or Mispredicted if the next attempt must derive
+    the command again.
     """
     if applied.outcome[0] == Verdict.APPLIED:
         return

@@ -1,7 +1,7 @@
-"""What the router knows about the way of a request, for the slow-request log and for traces.
+"""Records where a request has spent its time, for the slow-request log and for traces.
 
 A request is known here by its deadline. That is the one value which all layers and tasks pass on, so a request that is
-neither slow nor traced needs no object of its own. If two have the same deadline, only their figures are confused.
+neither slow nor traced needs no object of its own. If two have the same deadline, only their timings get mixed up.
 """
 
 import asyncio
@@ -15,14 +15,14 @@ from ..replication.commit_stages import CommitStages
 from ..replication.pending import Applied
 
 TIMINGS_MAX = 1_024
-"""Those of fast requests are never taken, and make room for later ones."""
+"""The most timings that are kept. Nobody takes those of fast requests, so the oldest is dropped."""
 
 MICROS_PER_S = 1_000_000
 MICROS_MAX = 2**32 - 1
 
 
 class RequestTiming(NamedTuple):
-    """`leader` is the id of the node that was asked last."""
+    """The time of a request in forwarding and in each commit stage. `leader` is the node that was asked last."""
 
     leader: str
     forward_s: float
@@ -30,7 +30,7 @@ class RequestTiming(NamedTuple):
 
 
 class RequestTimings:
-    """The router notes the reads and commands that took at least `noted_from_s`. Until `start` it notes none."""
+    """The timings of the reads and commands that took at least `noted_from_s`. None are kept before `start`."""
 
     def __init__(self) -> None:
         self.noted_from_s = inf
@@ -51,7 +51,7 @@ class RequestTimings:
         return request
 
     def note(self, deadline: float, timing: RequestTiming) -> None:
-        """Of several journeys of one request, the longest is kept."""
+        """Keep a timing. If a request has several, the longest is kept."""
         known = self._noted.get(deadline)
         if known is None and len(self._noted) >= TIMINGS_MAX:
             del self._noted[next(iter(self._noted))]
@@ -71,14 +71,14 @@ def has_result(future: asyncio.Future[Any]) -> bool:
 
 
 def slowest_stages(outcomes: Iterable[asyncio.Future[Applied]]) -> CommitStages:
-    """Of the commands that this node has applied as their leader."""
+    """The commit stages of the last of these commands that this node has applied as their leader."""
     applied = (outcome.result() for outcome in outcomes if has_result(outcome))
     slowest = max(applied, key=lambda each: each.entry_times.applied_at if each.entry_times else 0.0, default=None)
     return CommitStages() if slowest is None else slowest.stages
 
 
 def stages_in(reply: Reply | PackedOutcome) -> CommitStages:
-    """All are 0 if the leader has not reported them."""
+    """The commit stages in a reply. All are 0 if the leader has not reported them."""
     if isinstance(reply, tuple):
         return CommitStages(*[each if 0 < each < inf else 0.0 for each in reply[-3:]])
     return CommitStages(*(each / MICROS_PER_S for each in reply.stages_us[: len(CommitStages._fields)]))

@@ -1,4 +1,4 @@
-"""Limits the records that a gateway has collected for answers which are not complete yet (P12).
+"""Limits the memory for the records that a gateway has collected for unfinished responses (P12).
 
 A small request can have a large answer, and its size is known only when it has been read. To count the worst case for
 each would let only a few run at once. So a request counts as much as recent ones have needed, and waits until that
@@ -39,7 +39,7 @@ class ResponseReservation:
 
 
 class ResponseMemory:
-    """The requests of one kind that are collecting records. They enter in the order of their arrival."""
+    """A memory budget for requests of one kind, which it admits in the order of their arrival."""
 
     def __init__(self, bytes_max: int, expected_bytes_min: int = EXPECTED_BYTES_MIN) -> None:
         self._bytes_max = bytes_max
@@ -50,7 +50,7 @@ class ResponseMemory:
 
     @asynccontextmanager
     async def enter(self) -> AsyncIterator[ResponseReservation]:
-        """Raises Overloaded if there is no room within `WAIT_S_MAX`."""
+        """Reserve memory for one request. Raises Overloaded if there is none within `WAIT_S_MAX`."""
         gathering = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
         try:
             yield gathering

@@ -42,7 +42,7 @@ class RetryConfig:
 
 
 class RetryPolicy:
-    """Decides how long an attempt may take, and pauses between two attempts. Deadlines are points on `clock`."""
+    """Decides how long an attempt may take, and pauses between two attempts. Deadlines are times on `clock`."""
 
     def __init__(self, *, config: RetryConfig, clock: Clock, rng: random.Random) -> None:
         self._config = config

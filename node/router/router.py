@@ -4,6 +4,8 @@ An attempt lasts while its node is reachable and leads the group, because a retr
 If it found no leader, the next attempt goes to another replica. After an attempt that may have reached a leader, the
 outcome of a mutation is unknown until the log provides it. The router therefore retries the same command with the same
 request_id until it has an outcome (P3). Reads without a lease use ReadIndex, as in etcd.
+
+A write enters at `Router.propose`, and a read at `Router.read`. forwarding.py carries an attempt to another node.
 """
 
 import asyncio
@@ -162,11 +164,11 @@ class Router:
         self.is_reachable = self._forwarder.is_reachable
 
     def report_changes_to(self, charge: Callable[[str, int], None]) -> None:
-        """Have the name of a user passed to `charge`, with the bytes that a command has changed beyond its size."""
+        """Register `charge`, which gets a user's name and the bytes that a command changed beyond its own size."""
         self._charge = charge
 
     def report_changes(self, command: Command, applied: Applied) -> None:
-        """Only the leader knows the entries that a command derives, and the records that it rewrites or deletes."""
+        """Charge the user for what only the leader knows: derived entries, and rewritten or deleted records."""
         further_bytes = applied.changed_bytes - len(command.operations)
         if self._charge is not None and command.owner and further_bytes > UNCHARGED_BYTES_MAX:
             self._charge(command.owner.decode(), further_bytes)
@@ -402,7 +404,7 @@ class Router:
                 self._note_timing((failed.proposal,), took_s)
 
     def _note_timing(self, proposals: Sequence[Proposal], took_s: float) -> None:
-        """Divide the time by the slowest of the last attempts. What its leader has not spent was spent on the way."""
+        """Split the time into the slowest attempt's commit stages and the rest, which counts as forwarding."""
         local = [each.attempt.future for each in proposals if isinstance(each.attempt, LocalAttempt)]
         replies = {each.attempt.future: each.target for each in proposals if isinstance(each.attempt, RemoteAttempt)}
         found = [
@@ -424,7 +426,7 @@ class Router:
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
     def estimated_log_time_ms(self, group: int) -> int:
-        """0 if it is unknown."""
+        """The group's current log time, as far as this node can tell; 0 if it is unknown."""
         if self.groups.is_supported_leader(group):
             return self.groups.log_time_ms(group)
         return self.leader_cache.get(group).log_time_at(self.clock.now())
@@ -475,7 +477,7 @@ class Router:
         )
 
     def _start_attempts(self, leader: str, proposals: Sequence[Proposal], timeout_s: float, until: float) -> None:
-        """Start attempts on one node without waiting, so that they share a write cycle or a frame.
+        """Start attempts on one node without waiting, so that they share a group commit or a frame.
 
         They wait for a working node `until` that time. If an attempt can't start, its proposal holds the error.
         """
@@ -537,7 +539,7 @@ class Router:
 def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], object]) -> None:
     """Call `then` when all futures are done.
 
-    It waits for one future at a time. Usually the others are done by then, because they share a write cycle or a
+    It waits for one future at a time. Usually the others are done by then, because they share a group commit or a
     message.
     """
     for future in futures:
@@ -548,14 +550,14 @@ def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], ob
 
 
 def is_passing(failure: RingholdError, command: Command) -> bool:
-    """Whether another attempt of a command may succeed soon after this rejection."""
+    """Whether a rejection is transient, so that another attempt of the command may succeed soon."""
     if isinstance(failure, KeysLocked):
         return command.step is None or command.step.may_wait
     return isinstance(failure, Unavailable | DiskFullForNow | Mispredicted)
 
 
 async def warm_records(groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float) -> None:
-    """Returns without a pause unless they are cold. Raises RequestLost, so that abandoned reads do not pile up."""
+    """Prefetch the records that are not cached. Raises RequestLost, so that abandoned reads do not pile up."""
     if cold_rows := groups.cold_rows(group, keys):
         try:
             async with asyncio.timeout(timeout_s):

@@ -1,4 +1,4 @@
-"""Asks many nodes at once, with one request for each."""
+"""Scatters a question to the leaders of many groups, with one request per node, and retries until all have answered."""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -16,7 +16,7 @@ Refusals: TypeAlias = Mapping[int, str | None]
 
 
 class Question(ABC):
-    """What `ask_leaders` asks of groups. It keeps the answers.
+    """What `ask_leaders` asks of groups. A subclass builds the requests and gathers the answers.
 
     is_stale: any replica may answer, so a refusal says nothing about the leader.
     allows_partial: the caller prefers an incomplete answer to waiting for a slow node.
@@ -47,7 +47,7 @@ class Question(ABC):
         return False
 
     def fail(self, _node: str, groups: Sequence[int], _error: Exception, /) -> Refusals:
-        """A node has not answered. Raising the error ends the question."""
+        """Handle a node that has not answered. Raising the error ends the question."""
         return dict.fromkeys(groups)
 
     def assign(self, groups: Sequence[int]) -> dict[str, list[int]]:
@@ -55,7 +55,7 @@ class Question(ABC):
         return by_leader(self.router, groups)
 
     def gives_up(self, _missing: Sequence[int], _rounds: int, /) -> bool:
-        """Whether no further round shall follow, although there is time for it."""
+        """Whether to stop asking, although there is time for another round."""
         return False
 
 
@@ -110,7 +110,7 @@ async def ask_node(
 
 
 class Reachability(dict[str, bool]):
-    """Asks the router once about each node, because there are many more groups than nodes."""
+    """Caches which nodes are reachable, because there are many more groups than nodes."""
 
     def __init__(self, router: Router) -> None:
         self._router = router

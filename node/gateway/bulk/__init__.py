@@ -1,1 +1,1 @@
-"""Changes the records that a range, an index or a filter selects."""
+"""Deletes or patches the records that a range, an index or a filter selects, page by page. Start at key_pages.py."""

@@ -1,7 +1,7 @@
 """Deletes by a filter: each call deletes the keys in its token if they still match, and walks on to find more.
 
-Replicas parse no JSON, so they can't find these records as they do those of a plain range (delete_range.py). The tokens
-and commands are those of key_pages.py. The walk misses no record that matches all the time.
+Replicas parse no JSON, so they can't find these records themselves as they do for a plain range (delete_range.py). The
+gateway finds them by a *walk* in key order (key_walk.py), which misses no lasting match, and key_pages.py deletes them.
 
 Meeting a record twice is harmless here, so a delete first follows the index order, and the walk finds only what has
 moved. If a command is too much work, the leader refuses it and the gateway deletes each record separately. The refusal
@@ -67,7 +67,7 @@ class FilteredDeletes:
         deadline: float,
         user: Permissions | None,
     ) -> kv_pb2.DeleteRangeResponse:
-        """Raises as a scan. Raises Incomplete if the same request should be repeated."""
+        """Delete one page of a key range. Raises as a scan, and Incomplete if the request should be repeated."""
         limits = self._scatter_gather.limits
         selection = scanned(scan_of(request), topology, limits)
         bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), wanted)
@@ -100,7 +100,7 @@ class FilteredDeletes:
         deadline: float,
         user: Permissions | None,
     ) -> queries_pb2.DeleteByCriteriaResponse:
-        """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
+        """Delete one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
         criteria, limits = request.criteria, self._scatter_gather.limits
         if topology.feature_level < WALKS_LEVEL:
             raise not_enabled(WALKS_LEVEL, topology.feature_level)
@@ -135,7 +135,7 @@ class FilteredDeletes:
         deadline: float,
         planned: QueryPlan,
     ) -> NextKeys:
-        """The walk scans each partition that has many matches. So these are first deleted in the order of the index."""
+        """Find the next keys to delete. Index order comes first, because a walk scans partitions with many matches."""
         cursor = Cursor(planned.choice) if before is None else before.cursor
         spec, groups = replace(planned.plan.spec, limits=limits), planned.plan.groups
         is_by_key = spec.source.before_keys is not None
@@ -148,7 +148,7 @@ class FilteredDeletes:
         keys = list(dict.fromkeys([pair.partition(END)[2] for pair, _ in page.matches]))
         if not page.more and not cursor.edge:  # each partition was read at one moment, so no record has moved past
             return NextKeys(keys, None)
-        # If so many entries don't match, they stay in the index, and the walk scans anyway.
+        # If a whole page of entries doesn't match, they stay in the index, and the walk has to scan anyway.
         goes_on = page.more and all(each.examined < limits.examined_max for each in gathered.answers)
         onward = Cursor(planned.choice, edge_after(page, descending=False)) if goes_on else None
         return NextKeys(keys, WalkPosition(0, len(groups)), onward)

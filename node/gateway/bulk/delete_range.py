@@ -66,7 +66,7 @@ class RangeDeletes:
     async def delete_page(
         self, request: kv_pb2.DeleteRangeRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> kv_pb2.DeleteRangeResponse:
-        """Raises InvalidRequest and DataLoss. Raises Incomplete if the same request should be repeated."""
+        """Delete one page. Raises InvalidRequest, DataLoss, and Incomplete if the request should be repeated."""
         check_selection(request, self._limits)
         bounds = selected_keys(request)
         checksum = page_token.query_checksum(NO_INDEX, "delete", bounds, descending=False)

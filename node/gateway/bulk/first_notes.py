@@ -1,7 +1,8 @@
 """Gives all attempts of a PatchFirst the same choice of a record, at whichever gateway they arrive (P3).
 
-Before a gateway patches a record, it stores its choice as a *note*: the outcome of a command in the request's home.
-Only the first note of a round is stored, and every attempt obeys that one. See docs/internals/query-execution.md.
+Before a gateway patches a record, it stores its choice as a *note*: the outcome of a command in the request's *home*
+partition. A call takes another *round* if its record changes first. Only the first note of a round is stored, and every
+attempt obeys that one. See docs/internals/query-execution.md.
 """
 
 from typing import Annotated
@@ -20,11 +21,11 @@ from ...statemachine.operations import NOTE, Command, encode_operation
 from ...transactions.plans import group_of_key
 
 ROUNDS_MAX = 64
-"""A request whose records are changed by others so often between its read and its patch changes nothing."""
+"""A request gives up without a change after other writes have taken its record this many times."""
 
 
 class Choice(msgspec.Struct, array_like=True, frozen=True):
-    """A record, and all that makes the command of its patch. A `version` of 0 requires only that it still matches."""
+    """The chosen record, with the id and anchor of its patch. A `version` of 0 requires only that it still matches."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=1)]
     version: Annotated[int, msgspec.Meta(ge=0)]
@@ -33,7 +34,7 @@ class Choice(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Note(msgspec.Struct, array_like=True, frozen=True):
-    """`checksum` stands for the request. Without a `choice`, no record has matched."""
+    """The stored choice of one round. `checksum` identifies the request. Without a `choice`, no record has matched."""
 
     checksum: bytes
     choice: Choice | None
@@ -43,7 +44,7 @@ _decode_note = msgspec.msgpack.Decoder(Note).decode
 
 
 def note_in(outcome: Outcome) -> Note | None:
-    """None for the outcome of any other command."""
+    """The note in an outcome; None for the outcome of any other command."""
     if outcome.succeeded is not None or len(outcome.results) != 1 or not (content := outcome.results[0].row):
         return None
     try:
@@ -58,12 +59,12 @@ def has_lost(outcome: Outcome) -> bool:
 
 
 class Notes:
-    """Those of one request, whose home is the partition of `key`. The first has the id of the request itself."""
+    """The notes of one request, kept in the partition of `key`. The first note has the id of the request itself."""
 
     def __init__(self, *, router: Router, key: bytes, request: Command, topology: Topology, deadline: float) -> None:
         self.home = group_of_key(key, topology.partitions)
         self.log_time_ms = 0
-        """Of the home, at its last answer."""
+        """The log time of the home partition at its last answer."""
         self._router = router
         self._key = key
         self._request = request
@@ -85,7 +86,7 @@ class Notes:
         return stored
 
     async def final_outcome(self, first: Outcome) -> Outcome:
-        """For Resolve, which has found a note. It aborts the first command of the request that has no outcome yet."""
+        """The outcome for a Resolve that has found a note. Aborts the request's first command without an outcome."""
         outcome = first
         for round_ in range(ROUNDS_MAX):
             if round_:

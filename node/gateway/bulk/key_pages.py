@@ -40,7 +40,7 @@ TOKEN_KEY_BYTES_MAX = 24 * KIB
 
 
 REFUSALS_OF_COMMANDS = (PATCHES_TOO_LARGE, NOT_INDEXABLE)
-"""These may be due to the work or the new unique values of other records in a command. The record is tried alone."""
+"""Refusals that the other records of a command may have caused. A record that gets one is retried alone."""
 
 AnchoredKeys: TypeAlias = Annotated[
     list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
@@ -49,7 +49,7 @@ AnchoredKeys: TypeAlias = Annotated[
 
 
 class PendingKeys(msgspec.Struct, array_like=True):
-    """The content of a page token: the keys to change, each after its anchor, and the token of the next matches.
+    """The content of a page token: the (anchor, key) pairs to change, and the token of the `following` matches.
 
     After the last of these pages, `sweep` says how the deletion goes on. `rebuilt_ids` has, for each condition, the id
     in the stored name of the index that has found the keys. Tokens of release 0.2.0 lack both.
@@ -75,8 +75,11 @@ class Recheck(NamedTuple):
 
     @classmethod
     def of(cls, conditions: Sequence[Edges], wanted: Filter | None) -> "Recheck":
-        """A leader tests a filter on the value that it expects, as it computes a patch. So a record that is changed all
-        the time is deleted, which it would never be if the token had the version that was found."""
+        """Build the delete for the records that meet index conditions and a filter.
+
+        The leader tests the filter on the current value. Requiring the version that was found would never delete a
+        record that changes all the time.
+        """
         encoded = encode_conditions(conditions)
         return (
             cls(DELETE_MATCHING, encoded) if wanted is None else cls(DELETE_FILTERED, encode_filtered(wanted, encoded))
@@ -84,11 +87,11 @@ class Recheck(NamedTuple):
 
     @property
     def fitting_keys(self) -> int:
-        """The operation of each key carries the operand, and the commands of a page must fit into a frame."""
+        """The most keys in a page: each key's operation carries the operand, and all must fit into one frame."""
         return max(1, MIB // len(self.operand))
 
     def page_limits(self, limits: Limits) -> PageLimits:
-        """For the query that finds the keys of a token."""
+        """The limits of the query that finds the keys of a token."""
         keys_max = min(KEYS_PER_PAGE_MAX, limits.page_items_max, self.fitting_keys)
         return PageLimits(keys_max, TOKEN_KEY_BYTES_MAX, limits.page_examined_max)
 
@@ -115,7 +118,7 @@ def commands_of(position: PendingKeys, topology: Topology) -> list[KeysCommand]:
 
 
 class KeyPages:
-    """Makes the `PendingKeys` of a token, and changes them."""
+    """Builds the `PendingKeys` of page tokens, and runs the commands that change their records."""
 
     def __init__(self, *, submitter: Submitter, limits: Limits, rng: random.Random) -> None:
         self._submitter = submitter
@@ -127,7 +130,7 @@ class KeyPages:
         return self._rng.randbytes(REQUEST_ID_BYTES)
 
     async def anchored(self, found: list[bytes], topology: Topology, deadline: float) -> list[tuple[int, bytes]]:
-        """Each key once, anchored at the present log time of its partition."""
+        """Pair each distinct key with an anchor: the current log time of its partition."""
         keys = {key: group_of_partition(partition_of(key, topology.partitions)) for key in found}
         groups = sorted(set(keys.values()))
         reads = await asyncio.gather(*(self._router.read(group, (), deadline) for group in groups))
@@ -135,13 +138,13 @@ class KeyPages:
         return [(anchors[group], key) for key, group in keys.items()]
 
     def decode(self, token: bytes, checksum: bytes, may_delete: Callable[[bytes], bool]) -> PendingKeys:
-        """Raises InvalidRequest."""
+        """Decode a page token and check its keys. Raises InvalidRequest."""
         position = position_in(token, checksum, PendingKeys)
         self.check_keys(position, may_delete)
         return position
 
     def check_keys(self, position: PendingKeys, may_change: Callable[[bytes], bool]) -> None:
-        """Raises InvalidRequest."""
+        """Raise InvalidRequest if a token has a key that the request may not change."""
         for _, key in position.keys:
             if not may_change(key) or not 0 < len(key) <= self._limits.key_bytes_max:
                 raise page_token.invalid_token("the page token has keys that this request may not delete or patch")
@@ -195,7 +198,7 @@ class KeyPages:
             ]
 
     async def submit(self, commands: Sequence[tuple[int, Command]], deadline: float) -> list[Applied]:
-        """Raises InvalidRequest and DataLoss, and Incomplete if the page should be repeated."""
+        """Run commands concurrently. Raises InvalidRequest, DataLoss, and Incomplete if the page should be repeated."""
         answers = []
         with repeating_advised():
             for applied in await self._submitter.submit_many(commands, deadline):
@@ -219,5 +222,5 @@ def repeating_advised() -> Iterator[None]:
 
 
 def stopped_by_mode(error: ReadOnly) -> ReadOnly:
-    """The refusal is stored, so repeating the page would not help."""
+    """The error for a read-only cluster. Its refusal is stored, so repeating the page would not help."""
     return ReadOnly(error.reason, f"{error.message}. If it froze during this call, some records are changed")

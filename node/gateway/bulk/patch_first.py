@@ -1,6 +1,7 @@
 """Answers PatchFirst in rounds: it finds the first match, notes that choice, and patches the record if it is unchanged.
 
-The notes make all attempts of a request send the same commands (first_notes.py). See docs/internals/query-execution.md.
+Stored notes make all attempts of a request send the same commands (first_notes.py). *Rivals* are concurrent calls at
+this gateway that may want the same record. See docs/internals/query-execution.md.
 
 A collection must load an object before writing it (P18), so its client instead sets the first match conditionally on
 its version. It tries another record only after a definite refusal, and takes turns on the prefix after a conflict.
@@ -52,16 +53,16 @@ from .key_pages import KeyPages
 from .patch_matches import refuse_filter_notation
 
 KEPT_BYTES_MAX = 4 * MIB
-"""Of the records that were patched last. A call that has read an earlier version of another one tries it in vain."""
+"""The cache size for recently patched records. Without an entry, a call may try an outdated version in vain."""
 
 ENTRY_BYTES = KIB // 4
 
 
 CANDIDATES_MAX = 64
-"""Of one read. Raising it: more rivals do without a second read, but each read is dearer."""
+"""The most matches that one read returns. Higher: fewer rivals need a second read, but each read costs more."""
 
 SKIPPING_CANDIDATES_MAX = 256
-"""The same with `skip_locked`, where it also limits how many calls patch at the same time."""
+"""The same limit with `skip_locked`, where it also bounds how many calls patch at the same time."""
 
 RESERVED_ROUNDS = 3
 RESERVED_S_MAX = 1.0
@@ -72,7 +73,7 @@ TIMED_ROUNDS = 5
 """A round's time is the median of this many, so that one failover or lock does not end the waits of other calls."""
 
 GATHERING_S_MAX = 0.25
-"""How long calls gather for a read while the earlier ones are at work. Raising it: one slow call delays more others."""
+"""How long calls wait for a shared read while earlier ones are running. Higher: one slow call delays more others."""
 
 Query: TypeAlias = Callable[[QueryRequest, Topology, float, Permissions | None], Awaitable[QueryResponse]]
 
@@ -87,7 +88,7 @@ class Candidate(NamedTuple):
 class Cohort:
     """Calls with the same query that share one read. It begins after the cohort `before`.
 
-    No call joins a read that has begun, so it is of a moment within each call (P4). If it fails, each reads alone.
+    No call joins a read that has begun, so the read is fresh for each call (P4). If it fails, each reads alone.
     """
 
     def __init__(self, before: "Cohort | None") -> None:
@@ -100,7 +101,7 @@ class Cohort:
 
 
 class Attempt:
-    """One call's patch of a record. When it has `ended`, it has the new `version` and `value`, or the version 0."""
+    """One call's patch of a record. Once `ended`, it has the new `version` and `value`, or version 0 if it failed."""
 
     def __init__(self) -> None:
         self.ended = asyncio.Event()
@@ -125,7 +126,7 @@ class Rivals:
 
     @contextmanager
     def joined(self, home_key: bytes, query: bytes) -> Iterator[Cohort]:
-        """Counts a call. `query` stands for all that its read depends on."""
+        """Register a call, and yield its cohort. `query` identifies everything that its read depends on."""
         cohort = self._cohorts.get(query)
         if cohort is None or cohort.has_begun:
             cohort = self._cohorts[query] = Cohort(before=cohort)
@@ -147,7 +148,7 @@ class Rivals:
                 self._kept_bytes = 0
 
     def count(self, home_key: bytes) -> int:
-        """The calls that may want the same records."""
+        """The number of running calls that may want the same records."""
         return self._calls[home_key]
 
     def after(self, key: bytes, version: int) -> Attempt | None:
@@ -157,7 +158,7 @@ class Rivals:
 
     @contextmanager
     def attempting(self, key: bytes) -> Iterator[None]:
-        """However the attempt ends, those that wait for it go on."""
+        """Mark a record as being patched. However the attempt ends, the calls that wait for it continue."""
         assert key not in self._running, "a call waits for the attempt of its rival"
         self._running[key] = Attempt()
         try:
@@ -166,7 +167,7 @@ class Rivals:
             self._running.pop(key).ended.set()
 
     def succeeded(self, key: bytes, version: int, value: bytes) -> None:
-        """Within `attempting`: the record has been patched."""
+        """Record the result of a patch. Call it within `attempting`."""
         attempt = self._running[key]
         attempt.version = version
         attempt.value = value
@@ -186,7 +187,7 @@ def size_of(key: bytes, attempt: Attempt) -> int:
 
 
 class FirstCall(NamedTuple):
-    """One request, and what follows from it alone. `operand` is that of its EDIT."""
+    """A checked request, and the values derived from it. `operand` is the operand of its EDIT operation."""
 
     request: PatchFirstRequest
     wanted: Filter
@@ -196,11 +197,11 @@ class FirstCall(NamedTuple):
     deadline: float
     user: Permissions | None
     warnings: list[str]
-    """Those of the last query that the call has made itself."""
+    """The warnings of the last query that this call has run itself."""
 
     @property
     def checksum(self) -> bytes:
-        """The operand has the filter."""
+        """A digest that identifies the request in its notes. The filter is part of `operand`."""
         request = self.request
         selection = QueryRequest(order_by=request.order_by)
         selection.criteria.prefix = request.criteria.prefix
@@ -210,7 +211,7 @@ class FirstCall(NamedTuple):
 
     @property
     def query(self) -> bytes:
-        """Equal for the calls that may share a read."""
+        """A digest that is equal for the calls that may share a read."""
         request = self.request
         query = PatchFirstRequest(criteria=request.criteria, order_by=request.order_by, skip_locked=request.skip_locked)
         return xxh3_128_digest(query.SerializeToString(deterministic=True)) + (self.owner or b"")
@@ -239,7 +240,7 @@ class FirstPatches:
     async def patch(
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> PatchFirstResponse:
-        """Raises as a query and as a patch."""
+        """Serve one call. Raises the errors of a query and of a patch."""
         call = await self._checked(request, topology, deadline, user)
         identity = await self._identity(call)
         notes = Notes(router=self._router, key=call.home_key, request=identity, topology=topology, deadline=deadline)
@@ -256,7 +257,6 @@ class FirstPatches:
     async def _checked(
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> FirstCall:
-        """Raises InvalidRequest and Unsupported."""
         criteria, limits = request.criteria, self._limits
         check_enabled(encode_operation(NOTE, b"any"), topology.feature_level)
         if not criteria.filter:  # often a variable that was not set
@@ -283,7 +283,7 @@ class FirstPatches:
         return Command(request_id or self._pages.new_request_id(), anchor_ms, owner=call.owner)
 
     async def _read_together(self, call: FirstCall, cohort: Cohort) -> list[Candidate]:
-        """`_first_matches`, by whichever member of the cohort gets here first."""
+        """Return `_first_matches`, which the first member of the cohort to get here reads for all."""
         patience_s = min(GATHERING_S_MAX, (call.deadline - self._router.clock.now()) / 4)
         if cohort.before is not None:
             await wait_at_most(cohort.before.has_read if call.request.skip_locked else cohort.before.ended, patience_s)
@@ -323,9 +323,9 @@ class FirstPatches:
         return candidates
 
     async def _free_candidate(self, call: FirstCall, candidates: list[Candidate]) -> Candidate | None:
-        """The first match, when no other call here is patching it. It passes only records that have ceased to match.
+        """The first match, once no other call here is patching it. Skips only records that no longer match.
 
-        With `skip_locked` it passes every record that has a rival, and waits only if all of them have one.
+        With `skip_locked` it skips every record that has a rival, and waits only if all of them have one.
         """
         while candidates:
             if call.request.skip_locked:
@@ -351,14 +351,14 @@ class FirstPatches:
         return await filter_in_time(call.wanted.matches_sliced(rival.value), call.deadline - self._router.clock.now())
 
     async def _wait_for(self, rival: Attempt, deadline: float) -> None:
-        """Raises Overloaded."""
+        """Wait until a rival's attempt ends. Raises Overloaded if too little time would be left."""
         reserved_s = min(RESERVED_ROUNDS * median_low(self._rounds_s), RESERVED_S_MAX)
         if not await wait_at_most(rival.ended, deadline - reserved_s - self._router.clock.now()):
             message = "other calls were still patching the first matches; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"})
 
     async def _first_matches(self, call: FirstCall, factor: int = 1) -> list[Candidate]:
-        """In the order of the query, with some for each rival. Empty only if no record has matched all the time."""
+        """The first matches in order, enough for all rivals. Empty only if no record has matched throughout."""
         candidates_max = SKIPPING_CANDIDATES_MAX if call.request.skip_locked else CANDIDATES_MAX
         limit = min(3 * self._rivals.count(call.home_key) // 2 * factor, candidates_max, self._limits.page_items_max)
         while True:
@@ -371,13 +371,13 @@ class FirstPatches:
                 return []
 
     async def _has_match(self, call: FirstCall) -> bool:
-        """By the walk, which no record can evade."""
+        """Whether any record matches, checked by a key walk, which a moving record can't evade."""
         walk = QueryRequest(criteria=call.request.criteria, limit=1, walk=True)
         walk.criteria.allow_scan = True  # the query may have read a whole index, which serves only with its order
         return bool((await self._page_with_matches(call, walk)).walked.keys)
 
     async def _page_with_matches(self, call: FirstCall, query: QueryRequest) -> QueryResponse:
-        """Or else the last page. The query is left with the token of that page."""
+        """The first page that has matches, or else the last page. `query` is left with that page's token."""
         while True:
             if self._router.clock.now() >= call.deadline:
                 raise error_for(Reason.TIMED_OUT, "the first match was not found in time; nothing was applied")
@@ -390,12 +390,12 @@ class FirstPatches:
             query.page_token = page.next_page_token
 
     async def _choice_of(self, call: FirstCall, candidate: Candidate) -> Choice:
-        """A record that has changed may still match, but no longer be the first. Without an order, any match is."""
+        """Choose a candidate. With an order its version is fixed, because a changed record may no longer be first."""
         ((anchor_ms, key),) = await self._pages.anchored([candidate.key], call.topology, call.deadline)
         return Choice(key, candidate.version if call.request.order_by else 0, self._pages.new_request_id(), anchor_ms)
 
     async def _patched(self, call: FirstCall, choice: Choice) -> kv_pb2.Record | None:
-        """The new record, or None if another write was first. A transaction, because its outcome keeps the record."""
+        """Patch the record and return it; None if another write came first. A transaction's outcome keeps it."""
         key = choice.key
         condition = Condition(ConditionKind.VERSION, choice.version) if choice.version else None
         steps = [encode_edit(key, call.operand, condition, call.request.edits.new_ttl_ms), encode_operation(READ, key)]
@@ -431,5 +431,5 @@ async def wait_at_most(event: asyncio.Event, seconds: float) -> bool:
 
 
 def details_of(error: RingholdError) -> dict[str, str]:
-    """For an error of the record's partition. A client would take its log time for that of the home."""
+    """An error's details without the log time, which a client would take for that of the home partition."""
     return {name: each for name, each in error.details.items() if name != "log_time_ms"}

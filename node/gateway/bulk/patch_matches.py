@@ -56,7 +56,7 @@ MONGODB_UPDATES = {
 
 
 class Turn(msgspec.Struct, array_like=True, frozen=True):
-    """The request id and the anchor under which a page is claimed. All tokens for that page of a run have the same."""
+    """The request id and anchor under which a page is claimed. All tokens for one page of a run share them."""
 
     request_id: Annotated[bytes, msgspec.Meta(min_length=REQUEST_ID_BYTES, max_length=REQUEST_ID_BYTES)]
     anchor_ms: Annotated[int, msgspec.Meta(ge=1, le=2**62)]
@@ -71,7 +71,7 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
 
 
 async def refuse_filter_notation(merge: bytes) -> None:
-    """Callers expect MongoDB's notation of a patch too, which would store `$set` or `a.b` as a field of every match.
+    """Refuse a patch in MongoDB's notation, which would store `$set` or `a.b` as a field of every match.
 
     Null is allowed, because it removes such a field.
     """
@@ -98,7 +98,7 @@ class MatchPatches:
     async def patch_page(
         self, request: queries_pb2.PatchMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.PatchMatchesResponse:
-        """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
+        """Patch one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
         criteria, limits = request.criteria, self._scatter_gather.limits
         check_criteria(criteria, topology, limits)
         fit_to_level(request.edits, topology.feature_level)
@@ -156,7 +156,7 @@ class MatchPatches:
         return Recheck(EDIT, checked_ttl(request.edits.new_ttl_ms).to_bytes(NUMBER_BYTES, "big") + requested)
 
     def _decode(self, request: queries_pb2.PatchMatchesRequest, checksum: bytes) -> PatchPage:
-        """Raises InvalidRequest. Anybody can make a token (P11), so it must stay within the criteria."""
+        """Decode the page token. Raises InvalidRequest unless it fits the criteria: anybody can forge one (P11)."""
         prefix = request.criteria.prefix
         try:
             page = position_in(request.page_token, checksum, PatchPage)

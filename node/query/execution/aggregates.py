@@ -25,7 +25,7 @@ from .pipeline import Pipeline
 from .subtotals import Progress, next_subtotals
 
 AGGREGATION_BYTES_MAX = 32 * KIB
-"""More than the most fields have. It bounds what the cache of aggregations keeps."""
+"""More than an aggregation with the most fields needs. It bounds what the cache of aggregations keeps."""
 
 
 def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limits) -> None:
@@ -42,7 +42,7 @@ class Aggregates:
     async def page(
         self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.AggregateResponse:
-        """Raises RECORD_NOT_AGGREGATABLE, and as `Planner.run_criteria` and `ScatterGather.gather`."""
+        """Return the next subtotals. Raises RECORD_NOT_AGGREGATABLE, and as the planner and `ScatterGather.gather`."""
         limits = self._scatter_gather.limits
         criteria = request.criteria
         check_criteria(criteria, topology, limits)

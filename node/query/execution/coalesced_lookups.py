@@ -1,6 +1,6 @@
-"""Joins the concurrent equalities that arrive at a gateway, so that callers without Ringhold's client gain too.
+"""Coalesces concurrent equality lookups at a gateway into one query, so that callers with any client benefit.
 
-Each has passed the admission, the rights and the rate limit by itself. See docs/internals/query-execution.md.
+Each lookup has already passed admission, permissions and rate limits. See docs/internals/query-execution.md.
 
 Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
 `find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string,
@@ -33,7 +33,11 @@ Answer: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
 
 
 def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
-    """Not if one leader can answer, or the index must fit the value. Only its claim finds a unique value (P19)."""
+    """Whether lookups like this one may be coalesced.
+
+    They are not if one leader can answer, or if the index serves only some values. A unique value needs its claim
+    (P19).
+    """
     plan, definition = selection.plan, selection.plan.definition
     if definition is not None and (definition.unique or definition.filter is not None):
         return False
@@ -57,7 +61,7 @@ def _may_share_entries(selection: QuerySelection) -> bool:
 
 
 class LookupCoalescer:
-    """`joined` counts the requests that have got their answers from a joined one."""
+    """The coalescing state of one gateway. `joined` counts the requests that a coalesced query has answered."""
 
     def __init__(self, *, limits: Limits, clock: Clock) -> None:
         self.joined = 0
@@ -66,7 +70,7 @@ class LookupCoalescer:
         self._shapes: dict[Hashable, CoalescingState] = {}
 
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
-        """Returns and raises as `answer`, which serves GetByIndex or Query."""
+        """Answer a GetByIndex or a Query through `answer`, alone or coalesced with others. Raises as `answer`."""
         member = member_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
         if member is None:
             response = await answer(request, deadline, user)
@@ -104,14 +108,14 @@ class LookupCoalescer:
             try:
                 return await self._alone(member, ask)
             except TRANSIENT_ERRORS:
-                if member.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+                if member.answer is None:  # else the coalesced answer arrived while the request of its own failed
                     raise
         self.joined += 1
         return _filled(member, *member.answer)
 
     async def _alone(self, member: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]]) -> Any:
         response = await ask(member.request)
-        if response.join_offer or member.shape in self._shapes:  # a unique lookup has nothing to teach
+        if response.join_offer or member.shape in self._shapes:  # a unique lookup is never coalesced
             observe(self._shapes, member, response, _items_in(member, response))
         return response
 

@@ -3,8 +3,9 @@
 A count needs no order. It covers one partition after the other, so that nodes return numbers instead of keys. Its page
 token has the next group (4 bytes), and the last pair that was counted there, if there is one.
 
-That suffices unless a page ends within a partition whose records can move in the index. Then the token has a `Begun`,
-and holds the partition's numbers back until it is known that none has moved. See docs/internals/query-execution.md.
+A *pair* is an index value with a key. That token suffices unless a page ends within a partition whose records can move
+in the index. Then the token has a `Begun`, which holds back the partition's numbers until it is known that no record
+has moved. See docs/internals/query-execution.md.
 
 A scan with a filter reads every record, so it runs as an aggregate without measures, in all partitions at once.
 """
@@ -41,16 +42,16 @@ WITHHELD_BYTES_MAX = 16 * KIB
 """A token must fit into a URL. With more values, a partition is counted in the order of keys, which holds none back."""
 
 PADDED_BYTES = 8 * KIB
-"""An encrypted token is filled up to this size, or its length would tell that of a hidden pair."""
+"""An encrypted token is padded to a multiple of this size, or it would reveal the length of a hidden pair."""
 
 BEGINNINGS_MAX = 3
-"""Then a partition is counted in the order of keys. Under writes the first is in vain, because it keeps no view."""
+"""After this many starts a partition is counted in key order. Under writes the first fails: it keeps no view."""
 
 Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 
 
 class Begun(msgspec.Struct, array_like=True, frozen=True):
-    """The position within a group (reading/continued_counts.py), and the numbers that no page has had yet."""
+    """A count's position within a group (reading/continued_counts.py), and the numbers not yet reported."""
 
     group: Natural
     mark: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)] = BY_INDEX
@@ -58,7 +59,7 @@ class Begun(msgspec.Struct, array_like=True, frozen=True):
     pairs: Number = 0
     values: Annotated[dict[bytes, Number], msgspec.Meta(max_length=KIB)] = {}
     rebuilds: Natural = 0
-    """Of the plan: the successor of an index may have other entries."""
+    """The plan's `rebuilds` when the count began, because a rebuilt index may have other entries."""
     beginnings: Number = 0
     is_large: bool = False
     """The group has filled a page alone."""
@@ -72,12 +73,12 @@ def can_move(spec: QuerySpec) -> bool:
 
 
 def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
-    """Whether a count that ends within a group needs a `Begun`. Below the level, not all nodes would understand it."""
+    """Whether a count that ends within a group needs a `Begun`, which nodes understand from WALKS_LEVEL on."""
     return can_move(spec) and topology.feature_level >= WALKS_LEVEL
 
 
 def counts_pages(selection: QuerySelection, topology: Topology, token: bytes, checksum: bytes) -> bool:
-    """Whether a count that release 0.3.0 makes of pages of matches does so. Else its tokens have the `checksum`."""
+    """Whether to count by reading pages of matches, as release 0.3.0 did. Otherwise tokens have the `checksum`."""
     if token:
         return not page_token.belongs_to(token, checksum)
     return not must_be_continued(selection.plan.spec, topology)
@@ -170,7 +171,7 @@ async def visible_count(
     token: bytes,
     checksum: bytes,
 ) -> QueryResult:
-    """Joins the pages of a count, whose number would show how many entries are hidden. See visible_matches.py."""
+    """Count for a user with hidden keys, merging pages, whose number would reveal them (visible_matches.py)."""
     stop_at = skipping_until(scatter_gather.router.clock, context.deadline)
     whole = GatheredPage(context.reading.is_stale)
     total = 0
@@ -193,7 +194,7 @@ async def visible_count(
 
 
 def _is_begun(position: bytes) -> bool:
-    """The number of a group begins with a zero, and no array does."""
+    """Whether a position is a `Begun`. The other form begins with a zero byte, and no encoded array does."""
     return position[0] != 0
 
 
@@ -236,7 +237,7 @@ async def _continued(
 
 
 def _holding(count: GroupCount, selection: QuerySelection, *, beginnings: int, is_large: bool) -> Begun:
-    """The position after a count in the order of the index, which has the numbers from the group's beginning on."""
+    """The position that holds back a group's numbers so far, or that restarts the group in key order."""
     size = sum([len(value) + MATCH_OVERHEAD_BYTES for value, _ in count.values])
     size += sum([len(each.name.encode()) + MATCH_OVERHEAD_BYTES for each in count.indexes])
     if beginnings > BEGINNINGS_MAX or size > WITHHELD_BYTES_MAX:

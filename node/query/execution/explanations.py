@@ -1,4 +1,4 @@
-"""Tells a caller how its page was found."""
+"""Builds the explanation of a query for a caller that has set `explain`."""
 
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -13,7 +13,7 @@ from .scatter_gather import GatheredPage
 
 
 def explained(selection: QuerySelection) -> kv_pb2.QueryExplanation:
-    """The part that the plan tells."""
+    """The part of an explanation that follows from the plan alone."""
     plan = selection.plan
     explanation = kv_pb2.QueryExplanation(ranges=len(plan.spec.source.ranges) or 1, partitions=len(plan.groups))
     explanation.fields.extend(map(abbreviated, plan.definition.field_texts) if plan.definition else ())
@@ -22,7 +22,7 @@ def explained(selection: QuerySelection) -> kv_pb2.QueryExplanation:
 
 
 async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPlan, *, is_narrowed: bool) -> None:
-    """The indexes of a query with criteria, and how it could read less."""
+    """Add the indexes that the planner has chosen, and advice on how the query could read less."""
     explanation.indexes.extend(planned.plan.declared)
     explanation.index = next(iter(planned.plan.declared), "")
     advice = [await with_pauses(planned.why_no_index())] if planned.why_no_index else []
@@ -32,7 +32,7 @@ async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPla
 
 
 def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) -> None:
-    """And the offset. The index that would give the order also finds the records, so its advice replaces any other."""
+    """Add the offset and the sort. Advice on an index for the order replaces any other, because it also filters."""
     explanation = response.explanation
     explanation.skipped = response.skipped
     if sort is None:

@@ -1,4 +1,4 @@
-"""Answers a Query that wants a read token, with which a transaction makes sure that its result still holds (P16).
+"""Serves a Query within a transaction. Its *read token* lets the commit check that the result still holds (P16).
 
 The gateway reads all records in the ranges of the plan, and tests and sorts them itself. So the result is
 a function of just the keys and versions in the digest, whatever the plan is and whenever each was read. See
@@ -69,7 +69,7 @@ SKIPPED_FEW = 32
 """With more entries of other shards in the ranges of an index, the keys of the shard may be the smaller source."""
 
 EDGES_BYTES_MAX = TOKEN_BYTES_MAX // 2
-"""The rest of a token is for its prefixes, and for the pair at which the query has ended."""
+"""The most bytes for a token's ranges. The rest is for its prefixes, and the pair at which the query ended."""
 
 EXAMINED_KEYS_BYTES_MAX = 64 * KIB
 """Limits `QueryResponse.examined_keys`."""
@@ -81,7 +81,7 @@ REFUSED_FIELDS = frozenset({"page_token", "offset", "stored_format", "start_at",
 
 
 class Asked(Struct, frozen=True):
-    """One request, and what follows from it alone. `own_writes` has None for a key that is deleted."""
+    """A checked request, and the values derived from it. `own_writes` has None for a deleted key."""
 
     request: queries_pb2.QueryRequest
     tag: bytes
@@ -92,7 +92,7 @@ class Asked(Struct, frozen=True):
 
 
 class Examination:
-    """Reads the pairs in a `source`, until it has `limit` matches. `matches` have keys for their pairs."""
+    """Reads a `source` until it has `limit` matches, and tracks what it has seen. `matches` are (key, row)."""
 
     def __init__(self, *, asked: Asked, wanted: Filter, source: Source, limit: int) -> None:
         self.source = source
@@ -110,13 +110,13 @@ class Examination:
 
     @property
     def share(self) -> float:
-        """Of what the queries of a transaction may examine together."""
+        """The fraction that it has used of what all queries of a transaction may examine."""
         return max(self.examined / EXAMINED_MAX, self.examined_bytes / EXAMINED_BYTES_MAX)
 
     async def run(
         self, scatter_gather: ScatterGather, groups: Sequence[int], gathering: ResponseReservation, share_max: float
     ) -> bool:
-        """Returns False if the source has too much. Raises as `ScatterGather.gather`."""
+        """Read the source. Returns False if that takes more than `share_max`. Raises as `ScatterGather.gather`."""
         source, asked = self.source, self._asked
         # Across shards, leaders read ahead in every partition, so their count would not tell what they have skipped.
         leader_skips = bool(source.index and asked.tag)
@@ -198,12 +198,12 @@ class GuardedQueries:
         self._planner = planner
         self._turns = turns
         self._room = ResponseMemory(scatter_gather.limits.gathered_bytes_max // 4)
-        """For the matches, which are kept from page to page."""
+        """The memory budget for the matches, which are kept from page to page."""
 
     async def answer(
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
-        """Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and `ScatterGather.gather`."""
+        """Run the query. Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and the gather."""
         tag = tag_of_shard(request.criteria)
         needed_level = READ_TOKENS_LEVEL if tag else CROSS_SHARD_QUERIES_LEVEL
         if topology.feature_level < needed_level:
@@ -254,7 +254,7 @@ class GuardedQueries:
     async def _examined(
         self, asked: Asked, gathering: ResponseReservation, planned: QueryPlan
     ) -> tuple[Examination, bool]:
-        """That of a source which is small enough, and whether its matches are in the order of the query.
+        """Examine a source that is small enough. Also returns whether its matches are in the query's order.
 
         All queries of a transaction share one limit, which the entries of other shards must not use up.
         """
@@ -275,7 +275,7 @@ class GuardedQueries:
 
 
 def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
-    """Raises InvalidRequest."""
+    """Raise InvalidRequest for options that a query with a read token can't have."""
     if not request.with_read_token:
         raise invalid("only a query with a read token takes own_writes")
     if refused := [field.name for field, _ in request.ListFields() if field.name in REFUSED_FIELDS]:
@@ -294,7 +294,7 @@ def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
 
 
 def sources_of(asked: Asked, planned: QueryPlan) -> list[tuple[Source, bool]]:
-    """Those that have all matches, each with whether it gives the order.
+    """The sources that contain all matches, each with whether it gives the query's order.
 
     The range of keys serves for any plan, also for one that unites several indexes. The size of an index's ranges
     shows in the outcome, so only a user who may read all its keys gets them. Raises InvalidRequest.
@@ -365,7 +365,7 @@ def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[l
 
 
 def with_reversed_ties(matches: Sequence[Match]) -> Sliced[list[Match]]:
-    """In an index whose first sort field is descending, the keys of equal values run against that field."""
+    """Reverse each run of equal values: in a descending index field, their keys run against the field's order."""
     ordered: list[Match] = []
     for _, group in groupby(matches, key=lambda match: match[0].partition(END)[0]):
         ties = list(group)

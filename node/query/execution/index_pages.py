@@ -1,4 +1,8 @@
-"""The edge of the pipeline for GetByIndex, which names its index and selects values in it, and for ListIndexes."""
+"""Serves GetByIndex, which names its index and selects values in it, and ListIndexes.
+
+`index_page` gets a plan from the planner, reads one page through the pipeline (pipeline.py), and builds the response. A
+*pair* is an index value with a key. A *claim* lists the keys that may hold one value of a unique index.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -132,7 +136,7 @@ def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
 
 
 def _shown(value: bytes, plan: Plan) -> bytes:
-    """Callers get the same value whatever the directions of the fields. Only stored pairs reveal them."""
+    """An index value as callers see it, which does not depend on the directions of the index's fields."""
     return without_directions(value) if plan.definition and plan.definition.descending else value
 
 
@@ -181,7 +185,7 @@ async def _count(
 def _within(
     selection: QuerySelection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits
 ) -> QuerySelection:
-    """Only the keys with the counted prefix that the user may read.
+    """Restrict a count to the keys that have the counted prefix and that the user may read.
 
     Raises Unsupported while a node may count others too. A token shows that another gateway knows the level.
     """
@@ -198,7 +202,7 @@ def _within(
         spec = spec.with_source(bounds=NOTHING, ranges=())
         selection = replace(selection, claimed_by=())
     elif spec.source.before_keys == spec.source.bounds.start and len(prefixes) == 1 and not request.walk:
-        # The others may come to scan records, whose entries have no keys to compare with such bounds.
+        # Other counts, and walks, may scan records, whose entries have no keys to compare with such bounds.
         spec = spec.with_source(bounds=bounds_of_keys(spec.source.bounds, prefixes))
     return replace(selection, plan=selection.plan._replace(spec=spec))
 

@@ -1,8 +1,8 @@
 """Finds each record that meets some criteria at most once, however it changes, and all that meet them throughout.
 
-A write can move a record's entries forward or back in an index, but not its key. So a walk takes some partitions at a
-time, and their matches in the order of the keys. Its position does not depend on an index.
-See docs/internals/query-execution.md.
+A write can move a record's entries forward or back in an index, but not its key. So a *walk* takes some partitions at a
+time, and their matches in the order of the keys. Its position does not depend on an index. See
+docs/internals/query-execution.md.
 """
 
 from collections.abc import Sequence
@@ -29,12 +29,12 @@ from .scatter_gather import ScatterGather
 from .visible_matches import skipping_until
 
 SORTED_KEYS_MAX = 4_096
-"""So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
-and lowering it has more partitions scanned."""
+"""The most matches of an index that are read at once and sorted by key, again for each page. Higher: pages cost more.
+Lower: more partitions are scanned."""
 
 
 class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
-    """The first `done` groups of a plan have been passed, and in the next `span` the keys up to `last_key`.
+    """Where a walk continues: after `done` groups of the plan, and in the next `span` groups after `last_key`.
 
     `must_scan`: these groups have more matches in the index than one read returns.
     """
@@ -49,7 +49,7 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
-    """A `walk`, after the four fields by which a gateway of release 0.3.0 continues it. Its own tokens have only those.
+    """A walk's position in a token of DeleteMatches: `walk`, after the four fields that release 0.3.0 uses.
 
     `done` counts the passed groups, and `span` those that the next read asks. With a span of 0 the next group is
     scanned: the keys after `last_key` under the prefix with the number `prefix`, and then the later prefixes.
@@ -83,7 +83,7 @@ class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
 def is_walk(
     request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest | kv_pb2.GetByIndexRequest, topology: Topology
 ) -> bool:
-    """Below the level the flag is ignored, as by release 0.3.0. A token shows that another gateway knows the level."""
+    """Whether to honor `walk`. Below its level it is ignored, unless a token shows that another gateway has begun."""
     return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
 
 
@@ -109,10 +109,10 @@ class KeyWalk:
         )
         self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
         self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
-        """Those of the keys that an index can have for the selection."""
+        """The key prefixes that the selection's matches can have."""
 
     async def next_keys(self, start: WalkPosition | None) -> tuple[list[bytes], WalkPosition | None]:
-        """Keys that have matched, and the position after them. None is the beginning, and in the result the end.
+        """Return the next matching keys, and the position after them. A position of None is the start or the end.
 
         It reads on while it finds nothing, so that the number of pages does not show how many entries are hidden.
         Raises InvalidRequest, and as `ScatterGather.gather`.
@@ -166,7 +166,7 @@ class KeyWalk:
     async def _read_by_key(
         self, groups: Sequence[int], spec: QuerySpec, before_keys: bytes, position: WalkPosition
     ) -> tuple[list[bytes], WalkPosition]:
-        """For a query each of whose pairs is `before_keys` and a key."""
+        """Read the next keys of a query whose pairs all consist of `before_keys` and a key."""
         if position.last_key:
             last = before_keys + position.last_key
             spec = spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=False))
@@ -178,7 +178,7 @@ class KeyWalk:
         return keys, replace(position, last_key=page.resume.removeprefix(before_keys))
 
     async def _read_at_once(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
-        """Only a read that has all matches of a partition, at one moment (P4), can be sorted by key."""
+        """Read all matches of the groups at one moment (P4) and sort them by key. If too many, narrow the walk."""
         limits = self._spec.limits
         page = await self._read(groups, replace(self._spec, limits=self._sorted))
         if page.more and (len(groups) == 1 or position.last_key):
@@ -203,7 +203,7 @@ async def walk_criteria(
     deadline: float,
     planned: QueryPlan,
 ) -> tuple[list[bytes], WalkPosition | None]:
-    """`KeyWalk.next_keys` as an answer for the planner."""
+    """Run `KeyWalk.next_keys` for a plan, as the `answer` of `Planner.run_criteria`."""
     walk = KeyWalk(
         scatter_gather=scatter_gather, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits
     )

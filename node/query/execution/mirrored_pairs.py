@@ -31,7 +31,7 @@ def stored_pair(mirrored: bytes) -> bytes:
 
 
 def mirrored_edge(edge: bytes) -> bytes:
-    """An edge lies just below the pair with the same bytes, and therefore just above its mirror image."""
+    """Mirror a position between pairs. It lies just below the pair with its bytes, so just above the mirrored one."""
     return edge and mirrored_pair(edge) + b"\x00"
 
 

@@ -19,7 +19,7 @@ from .pipeline_types import QueryResult
 
 
 class Skipped(NamedTuple):
-    """The page after the skipped matches, and the edge between them. It is empty if some are `left` to skip."""
+    """The page after the skipped matches, and the position between them. It is empty if some are `left` to skip."""
 
     found: QueryResult
     edge: bytes
@@ -41,7 +41,7 @@ async def page_after(
     is_late: Callable[[], bool],
     limits: Limits,
 ) -> Skipped:
-    """The matches of the page all come from the last read (P4). Of a large offset, only the pairs are fetched."""
+    """Skip matches, and return the next page, which comes from a single read (P4). Large offsets fetch only pairs."""
     descending = spec.source.descending
     wanted = spec.limits.matches_max
     edge = b""

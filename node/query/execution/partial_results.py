@@ -1,7 +1,7 @@
 """Serves clients that merge pages themselves: this node answers for the partitions that it leads, and names them.
 
-It asks no other node and repeats nothing. If a partition is in no share, the client asks a gateway for the page.
-See docs/internals/query-execution.md.
+The protocol calls such a partial result a *share*. This node asks no other node and retries nothing. If a partition is
+in no share, the client asks a gateway for the page. See docs/internals/query-execution.md.
 
 A client asks for shares once a gateway has offered them, which needs feature level 2, or 4 for `query`. There are none
 for stale or partial pages, in-memory sorts, offsets, other routes, segments, explanations, counts by value, or counts
@@ -31,16 +31,16 @@ from .pipeline_types import QueryContext, QueryResult
 from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec
 
 NO_SHARE = kv_pb2.PageShare()
-"""It has no partition, so the client asks a gateway."""
+"""A partial result without partitions, which makes the client ask a gateway."""
 
 SHORT_MERGES_MAX = 0.01
-"""SHORT_PAGES_MAX for shares. A client's iterator fetches what a short page lacks, so nodes read a sixth less."""
+"""SHORT_PAGES_MAX for partial results. A client fetches what a short page lacks, so nodes read a sixth less."""
 
 SHORT_FILTERED_MERGES_MAX = 0.1
-"""With a filter, each match beyond the page may cost a node many records."""
+"""The same with a filter, where each match beyond the page may cost a node many records."""
 
 SHARES_CACHED_MAX = 8
-"""The partitions that a node leads seldom change."""
+"""A small cache suffices, because the partitions that a node leads seldom change."""
 
 
 def offers_shares(

@@ -1,7 +1,10 @@
-"""Reads a page of any selection, by the cheapest of its routes (P19). See docs/internals/query-execution.md.
+"""Reads one page of any query by the cheapest route (P19). See docs/internals/query-execution.md.
 
-Scan (scan_pages.py), GetByIndex (index_pages.py) and Query (query_pages.py) are its edges. Each checks a request, makes
-a `QuerySelection` of it, and translates the tokens and the result. Nothing here knows a request.
+The usual route (`_merged`) asks the leaders of all partitions through scatter_gather.py, and merges their answers. A
+value of a unique index is instead looked up in its *claim*, which lists the keys that may hold it. A client that merges
+pages itself gets a *share*, the partial result of this node.
+
+scan_pages.py, index_pages.py and query_pages.py translate requests, tokens and responses. Nothing here sees them.
 """
 
 from collections import Counter
@@ -34,7 +37,7 @@ class LeaderNotUpgraded(Exception):
 
 
 class Pipeline:
-    """That of one gateway. Its methods raise CatalogDiffers for the planner, and as `ScatterGather.gather`."""
+    """Reads the pages of one gateway. Methods raise CatalogDiffers for the planner, and as `ScatterGather.gather`."""
 
     def __init__(self, *, scatter_gather: ScatterGather, local_claims: LocalClaims) -> None:
         self.scatter_gather = scatter_gather
@@ -42,7 +45,7 @@ class Pipeline:
         self._lookups = UniqueLookups(scatter_gather=scatter_gather, local_claims=local_claims)
 
     async def page(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult:
-        """The first matches of `spec`, which is that of the selection from a position on."""
+        """Return the first matches of `spec`, which is the selection's query narrowed to one page."""
         if spec.result.sorting is not None:
             return await self._sorted(selection, spec, context, spec.result.sorting)
         values = unique_values(selection, context) if selection.claim_names else ()
@@ -68,7 +71,7 @@ class Pipeline:
     async def count(
         self, selection: QuerySelection, context: QueryContext, token: bytes, checksum: bytes, *, fields: int = 0
     ) -> QueryResult:
-        """The next page of a count, unless `fields` is 0 by so many fields. The tokens have the `checksum`."""
+        """Return the next page of a count, grouped by `fields` leading fields unless that is 0."""
         spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
         count = visible_count if selection.hides_keys else count_page
         if is_aggregated(spec, context.topology, token, checksum):
@@ -93,7 +96,7 @@ class Pipeline:
     async def _count_holders(
         self, selection: QuerySelection, spec: QuerySpec, context: QueryContext
     ) -> QueryResult | None:
-        """None unless one page lists all matches: a record could move from one page to another."""
+        """Count the holders of unique values by listing them. None if that takes several pages, as they could move."""
         limits = self.scatter_gather.limits
         listing = spec.with_result(count_only=False, counted_fields=0).with_limits(
             matches_max=limits.page_examined_max, examined_max=limits.page_examined_max
@@ -133,9 +136,9 @@ class Pipeline:
     async def _sorted(
         self, selection: QuerySelection, spec: QuerySpec, context: QueryContext, sorting: Sorting
     ) -> QueryResult:
-        """The limit is on all nodes together, so that a query that works does not fail when one of them is lost.
+        """Read a page that leaders sort in memory. The limit is on their sum, so losing a node fails no query.
 
-        Only a gateway has that sum, so there are no shares. Leaders sort only visible keys, which end no page early.
+        Only a gateway has that sum, so there are no partial results. Leaders sort only the keys that the user may read.
         """
         if context.shares:
             return QueryResult(share=NO_SHARE)
@@ -159,7 +162,7 @@ class Pipeline:
     async def _sorted_holders(
         self, selection: QuerySelection, spec: QuerySpec, context: QueryContext, sorting: Sorting
     ) -> QueryResult:
-        """Only a page in the order of unique values can be settled by their claims, so the gateway sorts such pages.
+        """Sort the holders of unique values on the gateway, because claims can settle only pages in index order.
 
         A record can move from one of these pages to another. So with several, a walk must find no other one (P4).
         """
@@ -181,7 +184,7 @@ class Pipeline:
     async def _sort_pages(
         self, selection: QuerySelection, page: SortedPage, context: QueryContext
     ) -> tuple[QueryResult, list[list[bytes]]]:
-        """Also returns the keys in each page of the source."""
+        """Read all pages of the source and sort them. Also returns the keys in each of those pages."""
         rest, source = page.source, page.source.source
         pages: list[list[bytes]] = []
         earlier = None
@@ -208,7 +211,7 @@ class Pipeline:
         return set(keys)
 
     async def _visible(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult:
-        """It tells nothing of the work, which would count the entries of hidden keys."""
+        """Read a page for a user with hidden keys. It reports no work, which would count their entries."""
         scatter_gather, groups = self.scatter_gather, selection.plan.groups
         whole = GatheredPage(context.reading.is_stale)
 

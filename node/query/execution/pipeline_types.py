@@ -1,4 +1,4 @@
-"""What enters the pipeline, whichever request it has come as, and what leaves it. See pipeline.py."""
+"""The inputs and results of the query pipeline (pipeline.py), which are the same for all kinds of requests."""
 
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -23,11 +23,11 @@ NO_PAGE = Page([], False, None)
 
 
 class QuerySelection(Struct, frozen=True):
-    """The records that a request means, for all of its pages. `plan.spec` finds them."""
+    """The records that a request selects, across all of its pages. `plan.spec` finds them."""
 
     plan: Plan
     has_tag: bool = False
-    """All of them have one hash tag."""
+    """All matches have the same hash tag, and so are in one partition."""
     hides_keys: bool = False
     """The index also has keys that the user may not read. Neither the ends of pages nor their number may show them."""
     claimed_by: Sequence[str] = ()
@@ -39,7 +39,7 @@ class QuerySelection(Struct, frozen=True):
 
     @property
     def key_prefix(self) -> bytes:
-        """One that all keys have."""
+        """A prefix that all matching keys have."""
         return self.criteria_prefix or (self.plan.definition.prefix if self.plan.definition else b"")
 
 
@@ -54,7 +54,7 @@ def is_selected_key(criteria: queries_pb2.Criteria, key: bytes) -> bool:
 
 
 class QueryContext(Struct, frozen=True):
-    """Who asks for a page, and how. Unless `shares` is 0, the caller asks so many nodes and merges their answers."""
+    """Who asks for a page, and how. Unless `shares` is 0, the client asks that many nodes and merges the answers."""
 
     topology: Topology
     deadline: float
@@ -75,7 +75,7 @@ class QueryResult(Struct):
     examined: int = 0
     gathered: GatheredPage | None = None
     share: kv_pb2.PageShare | None = None
-    """It may belong to many pages, so it must not be changed."""
+    """The description of a partial result. Many pages may use the same object, so do not modify it."""
     explanation: kv_pb2.QueryExplanation | None = None
     count: int = 0
     values: Mapping[bytes, int] = MappingProxyType({})
@@ -87,7 +87,7 @@ class QueryResult(Struct):
     """A record can move across the position at which this page of a count begins or ends."""
 
     def add_work(self, earlier: "QueryResult | None") -> None:
-        """That of an earlier read for the same page."""
+        """Add the work of an earlier read for the same page."""
         if earlier is None:
             return
         self.examined += earlier.examined
@@ -98,7 +98,7 @@ class QueryResult(Struct):
 
     @property
     def is_narrowed(self) -> bool:
-        """Whether all leaders are known to have used both bounds."""
+        """Whether all leaders have narrowed the query's ranges (leader/narrowing.py)."""
         answers = self.gathered.answers if self.gathered else ()
         return bool(answers) and all(each.is_narrowed for each in answers)
 

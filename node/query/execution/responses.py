@@ -20,7 +20,7 @@ PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse | quer
 
 
 def describe(response: PageResponse, found: QueryResult, plan: Plan, topology: Topology, checksum: bytes) -> None:
-    """Set all but the matches and the tokens, whose `checksum` a share needs."""
+    """Set the fields other than matches and tokens. `checksum` is that of the tokens, for a partial result."""
     response.topology_epoch = topology.epoch
     response.examined = found.examined
     if found.count:

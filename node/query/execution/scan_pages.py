@@ -1,4 +1,4 @@
-"""The edge of the pipeline for Scan: a query whose pairs are the keys of records.
+"""Serves Scan, as a query through the pipeline (pipeline.py) that reads the keys of records instead of an index.
 
 A scan of a segment asks only the partitions of that segment, and one of a hash tag only its partition.
 """
@@ -44,7 +44,7 @@ async def scan_page(
 
 
 def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> QuerySelection:
-    """Raises InvalidRequest."""
+    """The records that a scan selects. Raises InvalidRequest."""
     check_selection(request, limits)
     spec = QuerySpec(
         source=Source(NO_INDEX, selected_keys(request)),

@@ -1,8 +1,10 @@
-"""Puts a query to many partitions, one request per node, for the pages of index queries, scans and counts.
+"""Scatters a query to the leaders of many partitions, one request per node, and gathers their answers.
 
 Each partition answers once per call, as of a moment within the call. The page therefore includes every match that
 existed during the whole call (P4). Partitions whose leader moved or failed are queried again. The result is a complete
 page, or an error that names the missing partitions (P5). The approach resembles the coverage queries of Riak.
+
+router/scatter.py runs the rounds of requests, and query/wire.py has their format.
 
 A stale page is read from any replica: from this node where it has one, otherwise from the nearest other node.
 """
@@ -31,7 +33,7 @@ from ..planning.plans import Reading
 from ..wire import decode_answer, encode_query
 
 SHORT_PAGES_MAX = 1e-4
-"""The highest accepted share of pages that end early because a node had more of the matches than it was asked for."""
+"""The highest accepted fraction of pages that end early because a node had more matches than it was asked for."""
 
 PAGES_GATHERED_MAX = 4
 """All nodes together send this many times the bytes of a page, and each at least one match. Lower: shorter pages."""
@@ -74,7 +76,7 @@ class GatheredPage:
 
 
 class ScatterGather:
-    """Runs the queries of one gateway, which share the room for the answers that they have gathered."""
+    """Runs the queries of one gateway, which share a memory budget for the answers that they have gathered."""
 
     def __init__(self, *, router: Router, local_queries: LocalQueries, limits: Limits) -> None:
         self.router = router
@@ -101,7 +103,7 @@ class ScatterGather:
     async def _read_own(self, group: int, spec: QuerySpec, reading: Reading) -> GatheredPage | None:
         """The page of one group that this node leads, without a task. None if it must be asked for in rounds.
 
-        It needs no room, because its answer does not wait for others.
+        It reserves no memory, because its answer does not wait for others.
         """
         router = self.router
         if reading.is_stale or not router.groups.has_read_lease(group):
@@ -116,7 +118,7 @@ class ScatterGather:
 
 
 class PageQuestion(Question):
-    """One query to a number of `groups`."""
+    """One query as a `Question` for `ask_leaders`. It gathers the answers of `groups` groups in `page`."""
 
     first_backoff = 1
 

@@ -13,7 +13,7 @@ from ..planning.index_advice import range_advice
 from ..planning.sort_planning import AS_WRITTEN, PlannedSort
 
 WARNING_SHARE = 1 / 4
-"""Of either limit of a sort. It leaves the owner time to create the index."""
+"""The fraction of either sort limit from which a query warns. It leaves time to create the index."""
 
 QUIET_SCAN_RECORDS_MAX = 1_000
 """A smaller scan costs no more than a large page, so it causes no warning."""
@@ -27,13 +27,13 @@ def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
 
 
 def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
-    """The first page checks the field names, unless they come from a model, which sends `sort_fields`."""
+    """The warnings for a sorted page. Only the first page checks field names, and a model has checked its own."""
     of_fields = [] if request.page_token else field_warnings(sort, answers, has_model=bool(request.sort_fields))
     return _limit_warnings(sort, answers) + _scan_warnings(sort, answers) + of_fields
 
 
 def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
-    """A leader scans only if the index does not fill its page, and may lack matches."""
+    """Warn of a large scan, which a leader makes if the index does not fill its page and may lack matches."""
     examined = sum([each.examined for each in answers if not (each.has_more or each.index_has_all_matches)])
     if not sort.scans_unasked or examined <= QUIET_SCAN_RECORDS_MAX:
         return []
@@ -41,7 +41,7 @@ def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[st
 
 
 def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
-    """The message has no varying number, so that Python shows it only once."""
+    """Warn of a sort near its limits. The message has no varying number, so that Python shows it only once."""
     sorting = sort.sorting
     works = [each.sort_work for each in answers]
     work = sum(works) if sorting.index is None else max(works, default=0)
@@ -55,7 +55,7 @@ def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[s
 
 
 def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches], *, has_model: bool = False) -> list[str]:
-    """A field that an index has is spelled correctly."""
+    """Warn of sort fields that no record has. A field of an index is known to be spelled correctly."""
     if not any(each.matches for each in answers):
         return []
     indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields

@@ -23,21 +23,21 @@ from .scatter_gather import PAGES_GATHERED_MAX, GatheredPage, ScatterGather
 
 
 class Progress(msgspec.Struct, array_like=True):
-    """`done` has a bit for each partition. `after` has the last key that was added, by group."""
+    """The content of a page token: a bit in `done` per finished partition, and the last key of each begun group."""
 
     done: bytes = b""
     after: dict[int, bytes] = {}
 
     @classmethod
     def decode(cls, token: bytes, checksum: bytes, limits: Limits) -> Self:
-        """Raises InvalidRequest."""
+        """Decode a page token. Raises InvalidRequest."""
         progress = position_in(token, checksum, cls)
         if not all(0 < len(key) <= limits.key_bytes_max for key in progress.after.values()):
             raise page_token.damaged_token()
         return progress
 
     def left_of(self, groups: Sequence[int]) -> list[int]:
-        """Those that are begun come first. So a node begins another only when it has none, and they stay few."""
+        """The unfinished groups, the begun ones first. A node thus finishes one before the next, and few are open."""
         done = self.done
         partitions = zip(groups, map(partition_of_group, groups), strict=True)
         left = [group for group, each in partitions if each // 8 >= len(done) or not done[each // 8] >> each % 8 & 1]
@@ -58,7 +58,7 @@ class Progress(msgspec.Struct, array_like=True):
 
 
 class Subtotals(NamedTuple):
-    """One part for each node that has answered. `progress` is None on the last page."""
+    """One page of an aggregate: a part from each node that has answered. `progress` is None on the last page."""
 
     parts: list[AggregatePart]
     progress: Progress | None
@@ -73,7 +73,7 @@ async def next_subtotals(
     reading: Reading,
     deadline: float,
 ) -> Subtotals:
-    """Raises InvalidRequest, RECORD_NOT_AGGREGATABLE, and as `ScatterGather.gather`."""
+    """Gather the next page. Raises InvalidRequest, RECORD_NOT_AGGREGATABLE, and as `ScatterGather.gather`."""
     limits = scatter_gather.limits
     left = progress.left_of(plan.groups)
     if not left:

@@ -1,7 +1,7 @@
-"""Answers the query for one whole value of a unique index through the value's claim, not by all partitions (P19).
+"""Looks up one value of a unique index through its *claim*, which lists the keys that may hold the value (P19).
 
 The leader of the claim finds the record (transactions/local_claims.py). This module decides whether a query may go
-there, and makes of the record the page that all partitions would have given. See docs/internals/query-execution.md.
+there, and turns the record into the page that all partitions would give. See docs/internals/query-execution.md.
 
 Responses name the stored index, and for `query` its paths, so that clients can compute the claim's partition and send
 later lookups straight to its leader.
@@ -37,17 +37,17 @@ from .pipeline_types import QueryContext, QueryResult, QuerySelection
 from .scatter_gather import GatheredPage, ScatterGather
 
 COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
-"""With more, most are those of dropped indexes, and all are forgotten."""
+"""Beyond this many cached index ids, most belong to dropped indexes, so the cache is cleared."""
 
 UNANSWERED_MAX = 3
-"""Then the only copy of the claim is damaged, or its leader is of version 0.3.0, which gives no reason."""
+"""After this many empty answers, the claim's only replica is damaged, or its leader runs version 0.3.0."""
 
 Told: TypeAlias = Holder | RingholdError | None
-"""What the leader of a claim says: the holder, an error that may pass, or nothing."""
+"""What the leader of a claim answers: the holder, a transient error, or nothing."""
 
 
 class UniqueLookups:
-    """The lookups of one gateway."""
+    """Runs the unique lookups of one gateway."""
 
     def __init__(self, *, scatter_gather: ScatterGather, local_claims: LocalClaims) -> None:
         self._scatter_gather = scatter_gather
@@ -58,7 +58,7 @@ class UniqueLookups:
         """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
 
     async def look_up(self, selection: QuerySelection, spec: QuerySpec, context: QueryContext) -> QueryResult | None:
-        """None if all partitions must be asked. They also give the error, if there is one."""
+        """Return the page for one unique value. None if all partitions must be asked, which also report any error."""
         plan, sees_all = selection.plan, context.sees_all
         assert plan.definition is not None, "only a declared index has claims"
         value = stored_value(plan.spec.source.bounds, len(plan.definition.fields))
@@ -81,7 +81,7 @@ class UniqueLookups:
         return found
 
     async def holder_of(self, value: bytes, selection: QuerySelection, context: QueryContext) -> Holder | None:
-        """Among the keys that the user may read. Returns and raises as `_holder`."""
+        """Find the record that holds a value, among the keys that the user may read. Otherwise like `_holder`."""
         plan, user, names = selection.plan, context.user, selection.claim_names
         prefixes = () if user is None or context.sees_all else tuple(user.prefixes[Right.READ])
         if not context.sees_all and not prefixes:
@@ -116,7 +116,7 @@ class UniqueLookups:
     async def _holder(
         self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
     ) -> Holder | None:
-        """None if the claim can't be read. Raises as `ScatterGather.gather`, and KeysLocked.
+        """Find a claim's holder; None if the claim can't be read. Raises as `ScatterGather.gather`, and KeysLocked.
 
         All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
         """

@@ -1,8 +1,8 @@
-"""Settles a page for several whole values of a unique index, so that it has no value twice and misses none (P19).
+"""Corrects a page for several values of a unique index, so that it has no value twice and misses none (P19).
 
 Partitions answer at different moments, so they can all lack a value that moves between records, or two can have it.
-Claims alone would miss a record that moves between two of the values. So the partitions are read, and then only the
-values in doubt. See docs/internals/query-execution.md.
+A value's *claim* names its holder, but claims alone would miss a record that moves between two of the values. So the
+partitions are read first, and then each *doubt* is settled: a value with no record or several.
 """
 
 import asyncio
@@ -22,11 +22,11 @@ from .pipeline_types import QueryContext, QuerySelection
 from .unique_lookup import UniqueLookups, stored_value
 
 DOUBTS_AT_ONCE = 32
-"""Each may hold a record in memory (P12). Lower: a query for many values that nobody has takes more rounds."""
+"""The doubts that are settled concurrently, each with a record in memory (P12). Lower: more rounds."""
 
 
 def unique_values(selection: QuerySelection, context: QueryContext) -> Sequence[bytes]:
-    """The values that are selected, as pairs begin with them. None unless their claims can settle a page."""
+    """The selected values, as prefixes of pairs. Empty unless their claims can settle a page."""
     plan, reading = selection.plan, context.reading
     if not selection.claim_names or selection.claimed_by or selection.has_tag:  # one partition is read at one moment
         return ()
@@ -44,7 +44,7 @@ class Draft:
 
     def __init__(self, *, page: Page, spec: QuerySpec, values: Sequence[bytes]) -> None:
         self.vacant: set[bytes] = set()
-        """At a moment of the call, no record that matched had these values."""
+        """The values that no matching record had, at some moment during the call."""
         self.changes = 0
         self._spec = spec
         self._until = page.resume if page.more else None
@@ -61,7 +61,7 @@ class Draft:
             self._values[key].update(self._values_in(row) if row else [value + END])
 
     def replace(self, key: bytes, row: bytes | None) -> None:
-        """`row` is None unless the record matches."""
+        """Replace the version of a record. `row` is None if the record no longer matches."""
         if row is None and key not in self._values:
             return
         self.changes += 1
@@ -72,7 +72,7 @@ class Draft:
         self._matches[key] = [(place + key, shown) for place in (places[:1] if test.once else places)]
 
     def page(self) -> Page:
-        """A page that has ended within a value is extended to the holder of that."""
+        """Build the page. If it has ended within a value, it is extended to that value's holder."""
         source, limits = self._spec.source, self._spec.limits
         (start, end), covered = source.bounds, self._up_to(self._until)
         matches = [
@@ -121,7 +121,7 @@ def _overlaps(place: bytes, bounds: Bounds) -> bool:
 
 
 class Settling:
-    """That of one page. Raises KeysLocked if values keep moving until the deadline, and as `UniqueLookups`."""
+    """Settles one page. Raises KeysLocked if values keep moving until the deadline, and as `UniqueLookups`."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class Settling:
             raise failure
 
     async def _look_up(self, draft: Draft, value: bytes) -> None:
-        """If the claim can't be read, the answer of the partitions stands."""
+        """Look up a value that no record had. If its claim can't be read, the answer of the partitions stands."""
         holder = await self._lookups.holder_of(value, self._selection, self._asking)
         row = None
         if holder is not None and holder.key:
@@ -174,7 +174,7 @@ class Settling:
             draft.vacant.add(value)
 
     async def _read_again(self, draft: Draft, keys: Sequence[bytes]) -> None:
-        """One has lost the value. It may have another of the query instead, so it can't just be dropped."""
+        """Reread the records that had the same value. The one that has lost it may have another selected value."""
         for key in keys:
             group = group_of_key(key, self._asking.topology.partitions)
             (row,) = (await self._router.read(group, (key,), self._asking.deadline)).rows

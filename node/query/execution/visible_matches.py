@@ -15,7 +15,7 @@ from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, bounds_after, make_pair, split_pair
 
 SKIPPING_S_MAX = 1.0
-"""Then a page ends, full or not (P12). Lowering it lets users see smaller numbers of hidden entries as short pages."""
+"""After this time a page ends, full or not (P12). Lower: short pages reveal smaller numbers of hidden entries."""
 
 
 def skipping_until(clock: Clock, deadline: float) -> float:

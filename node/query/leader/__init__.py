@@ -1,1 +1,1 @@
-"""The side of the leader: answers gateways, on this node and on others, from the groups of this node."""
+"""The leader's side of a query: reads, filters and sorts the partitions of this node. Start at local_query.py."""

@@ -41,11 +41,11 @@ PAGE_WORK_MAX = 16 * MIB
 """After this much work, a page ends early at the next position up to which it is complete."""
 
 FEW_RECORDS = 100
-"""A prefix with so few records is sorted without the index, which may have millions of entries for other keys."""
+"""A prefix with at most this many records is sorted without the index, which may be huge with other keys."""
 
 
 def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[NodeMatches]:
-    """Raises as `sorted_query`, but only records that the index does not order count toward the limit."""
+    """Read one sorted page. Raises as `sorted_query`, but only records that the index does not order count."""
     sorting = spec.result.sorting
     assert sorting is not None
     assert sorting.index is not None, "another sort reads its whole source"
@@ -54,7 +54,7 @@ def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[N
 
 
 class IndexedSort:
-    """One page on one leader. The methods that add records return whether the page has ended."""
+    """Builds one page on one leader. The methods that add records return whether the page has ended."""
 
     def __init__(
         self, *, read: Read, groups: Sequence[int], spec: QuerySpec, sorting: Sorting, index: SortIndex
@@ -164,7 +164,7 @@ class IndexedSort:
             rest = _after(rest, last)
 
     def _add_whole_remainder(self, group: int) -> Sliced[None]:
-        """Later fields order the remainder, so any of its records may come first."""
+        """Add a group's whole remainder: later sort fields order it, so any of its records may come first."""
         rest = self._scan
         while True:
             matches, last = yield from self._next_chunk([group], rest)

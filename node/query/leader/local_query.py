@@ -1,6 +1,7 @@
-"""Answers index queries and scans from the groups of this node, in one engine view that is read in slices (P4, P8).
+"""Answers index queries and scans from the groups of this node. Start at `LocalQueries.query`.
 
-Concurrent queries share the view (passes.py). A query gets a timer only while it really waits, which few ever do.
+A query reads one *view*, a snapshot of the engine, in time slices (P4, P8). Concurrent queries share a view in a *pass*
+(passes.py). A query gets a timer only while it really waits, which few ever do.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ KEPT_VIEWS_MAX = 16
 """Together with the views of running queries, these stay below the number of views that an engine allows."""
 
 KEPT_S_MAX = 3.0
-"""Raising it serves slower callers, and lets an abandoned count keep old rows alive for longer."""
+"""How long a view is kept. Higher serves slower callers, but an abandoned count keeps old rows alive for longer."""
 
 VIEW_AGE_S_MAX = 300.0
 """An older view is not kept again. Else a caller that repeats a page would keep RocksDB from ever freeing its files."""
@@ -67,16 +68,16 @@ QUERIES_AT_ONCE_MAX = 32
 """A query may keep an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
 
 LARGE_QUERIES_MAX = 2
-"""So many of them may take large records apart (P12). With two, one slow filter does not hold up all the others."""
+"""The queries that may parse large records at once (P12). With two, one slow filter does not block all others."""
 
 MATCH_WORK = 256
-"""Of finding and merging a match; half as much in one group. A page that exceeds a slice first waits for its turn."""
+"""The work of finding and merging a match; half as much in one group. A page that exceeds a slice yields first."""
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
 
 AGGREGATE_S_MAX = 0.2
-"""Then a page of an aggregate ends, however busy the node is. Admission would take a slower answer for overload."""
+"""A page of an aggregate ends after this time. Admission control would take a slower answer for overload."""
 
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
@@ -204,7 +205,7 @@ class LocalQueries:
         return await self._query_in_slot(groups, spec, self._select_hosted, until)
 
     async def _sort_once(self, query: Query, groups: Sequence[int], spec: QuerySpec, timeout_s: float) -> NodeAnswer:
-        """The id stands for the request. The rest of the key tells apart the reads of one call, as for an offset."""
+        """Run a sort, or wait for the one that an earlier attempt began. The key tells apart the reads of one call."""
         sorting = spec.result.sorting
         assert sorting is not None
         key = query, tuple(groups), sorting, spec.source.index, spec.result.with_records
@@ -214,7 +215,7 @@ class LocalQueries:
     async def _query_in_slot(
         self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
     ) -> NodeAnswer:
-        """Raises Overloaded at once if the query would wait for too long, whichever gateways have sent the others."""
+        """Run a query once a slot is free. Raises Overloaded at once if the backlog of this node is too long."""
         now, limit = asyncio.get_running_loop().time, self._backlog_limit
         arrived_at, backlog = now(), self._backlog + 1
         if arrived_at < limit.until and backlog > limit.limit:
@@ -277,7 +278,7 @@ class LocalQueries:
         raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
 
     async def _query_in_own_view(self, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
-        """A count that continues in the order of an index hands its view on from page to page."""
+        """Run a query in a view of its own. A count in index order keeps that view for its next page."""
         groups, progress = viewed.selected.groups, spec.result.progress
         if progress is None or not groups or not progress.mark.startswith(BY_INDEX):
             with closing(self._open_view()) as view:
@@ -298,7 +299,7 @@ class LocalQueries:
         return self._groups.view()
 
     def _check_for_pass(self, wanted: WantedGroups) -> ViewedGroups | None:
-        """None if the query has to wait for something, which the others of the pass shall not."""
+        """Select a query's groups for a shared view. None if it must wait, which must not delay the others."""
         select, groups = wanted
         if self._groups.with_postponed_rows(groups):
             return None
@@ -308,7 +309,7 @@ class LocalQueries:
             return None
 
     def _viewed(self, selected: SelectedGroups) -> ViewedGroups:
-        """There must be no await between the selection, this call, and the opening of the view."""
+        """Capture the groups' state. No await may come between their selection, this call, and opening the view."""
         groups = selected.groups
         records = self._replica_set.records
         outlines: dict[Outline | None, int] = {}
@@ -341,7 +342,7 @@ class LocalQueries:
         return frozenset(confirmed)
 
     def _select_with_lease(self, groups: Sequence[int]) -> SelectedGroups:
-        """Raises LeaseMissing instead of refusing a group that this node may lead."""
+        """Select the groups with a read lease. Raises LeaseMissing if this node leads one without a lease."""
         selected = self._select_led(frozenset(), groups)
         if unconfirmed := [group for group in selected.refused if self._groups.is_leader(group)]:
             raise LeaseMissing(unconfirmed)
@@ -405,7 +406,7 @@ class LocalQueries:
         return NodeAnswer(found, refused, viewed.selected.behind_ms, lost, counts)
 
     async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
-        """Warm the place at which the query begins in each group."""
+        """Prefetch the place at which the query begins in each group."""
         source = spec.source.by_index()[0]
         firsts = source.ranges_in_order()[:1] if source.ranges else [source.bounds]
         ranges = [each for first in firsts for each in replace(source, bounds=first).stored_ranges(groups)]
@@ -415,7 +416,7 @@ class LocalQueries:
             await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
     def _indexes_of(self, group: int) -> tuple[Outline, ArrayFields] | tuple[None, None]:
-        """None if the catalog is unreadable, which only an index query must report."""
+        """A group's indexes and multikey fields. None for an unreadable catalog, which only index queries report."""
         machine = self._groups.state_machine(group)
         if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
             return None, None
@@ -426,12 +427,12 @@ class LocalQueries:
 
 
 def reusable_bytes(answer: NodeAnswer) -> int | None:
-    """A refused group may be readable by the time of a retry."""
+    """The size of an answer that a retry may reuse. None if it has refused groups, which may be readable by then."""
     return None if answer.refused else response_bytes(answer.answer.matches)
 
 
 def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
-    """Raises CatalogDiffers, with the progress of builds, and RowsDamaged."""
+    """Raise CatalogDiffers if a group's indexes are not those that the plan assumes. Also raises RowsDamaged."""
     for outline, group in viewed.outlines.items():
         if outline is None or not is_as_assumed(outline, spec):
             check_assumed(view, group, spec)
@@ -465,7 +466,7 @@ def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
 
 
 async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
-    """Raises TimeoutError at `until`, which is a time of the event loop."""
+    """Await something with a deadline on the event loop's clock. Raises TimeoutError."""
     async with asyncio.timeout_at(None if until == inf else until):
         return await waiting
 
@@ -552,7 +553,7 @@ class KeptViews:
         self._kept: dict[EngineView, tuple[int, bytes, ViewedGroups, float, asyncio.TimerHandle]] = {}
 
     def keep(self, group: int, mark: bytes, view: EngineView, viewed: ViewedGroups, opened_at: float) -> bool:
-        """Take over the view, unless there is no room. If the oldest gave way, many counts would all lose theirs."""
+        """Take over a view, unless there is no room. Evicting the oldest would make many counts all lose theirs."""
         loop = asyncio.get_running_loop()
         if len(self._kept) >= KEPT_VIEWS_MAX or loop.time() >= opened_at + VIEW_AGE_S_MAX:
             return False
@@ -560,7 +561,7 @@ class KeptViews:
         return True
 
     def take(self, group: int, mark: bytes) -> tuple[EngineView, ViewedGroups, float] | None:
-        """The caller must close the view, or keep it again. The engine may have closed it already."""
+        """Hand out a kept view, which the caller must close or keep again. The engine may have closed it already."""
         for view, (kept_group, kept_mark, viewed, opened_at, timer) in self._kept.items():
             if (kept_group, kept_mark) == (group, mark):
                 timer.cancel()

@@ -39,7 +39,7 @@ from ..planning.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_valu
 
 
 class FieldTest(NamedTuple):
-    """`Values` as pairs have them, for the field at `place` of a pair. `edges` are the starts and ends of the spans."""
+    """The allowed values of the field at `place` of a pair. `edges` are the starts and ends of their spans."""
 
     place: int
     edges: Sequence[bytes]
@@ -49,7 +49,7 @@ class FieldTest(NamedTuple):
 def narrowed(
     spec: QuerySpec, outline: Outline | None, array_fields: Collection[frozenset[int] | None]
 ) -> Sliced[QuerySpec]:
-    """`array_fields` are those of all groups, each of which has the query's index as the `outline` has it."""
+    """The query with narrower ranges and entry tests. `array_fields` has the multikey fields of all its groups."""
     source = spec.source
     if outline is not None and source.united:
         return _with_narrow_branches(spec, outline, array_fields)
@@ -83,7 +83,7 @@ def narrowed(
 def _with_narrow_branches(
     spec: QuerySpec, outline: Outline, array_fields: Collection[frozenset[int] | None]
 ) -> QuerySpec:
-    """The gateway has made the narrow ranges, because they also decide at which of its entries a record matches."""
+    """Use the narrow ranges of an `$or`. The gateway made them, because they decide at which entry a record matches."""
     ranges = []
     for branch in spec.source.united:
         position = outline.declared.get(branch.index)
@@ -98,7 +98,7 @@ def _with_narrow_branches(
 def _single_places(
     definition: IndexDefinition, index_id: int, array_fields: Iterable[frozenset[int] | None]
 ) -> Sequence[int]:
-    """The fields that are known to be no array fields."""
+    """The positions of the fields that are known not to be multikey fields."""
     places: Sequence[int] = range(len(definition.fields))
     for known in array_fields:
         if known is None:

@@ -1,7 +1,7 @@
 """Lets the queries that arrive in one iteration of the event loop share a check of leases and a view of the engine.
 
-A query joins the pass that has not begun yet, and yields once. The first one that continues begins the pass for all of
-them. So the view is never older than the arrival of a query that reads it (P4). See docs/internals/query-execution.md.
+Such a set of queries is a *pass*. A query joins the pass that has not begun yet, and yields once. The first to continue
+begins the pass for all. So the view, a snapshot, is never older than the arrival of a query that reads it (P4).
 
 Permissions, admission, limits and errors stay separate for each query. The last query to leave closes the view, so a
 cancelled one affects no other. A query opens its own view if it is large, a lease must be confirmed, index rows are
@@ -19,7 +19,7 @@ Checked = TypeVar("Checked")
 
 
 class Pass(Generic[Wanted, Checked]):
-    """One view, and what was checked for each kind of its queries when it was opened. None until it has begun."""
+    """A shared view, and what was checked for each kind of query when it was opened. Both are None until it begins."""
 
     def __init__(self) -> None:
         self.view: EngineView | None = None
@@ -27,7 +27,7 @@ class Pass(Generic[Wanted, Checked]):
         self.queries = 0
 
     def leave(self) -> None:
-        """The last query closes the view. No query owns the pass, so each can be cancelled without harm to others."""
+        """Leave the pass. The last query closes the view, so each can be cancelled without harm to the others."""
         self.queries -= 1
         if not self.queries:
             self.checked.clear()
@@ -36,7 +36,7 @@ class Pass(Generic[Wanted, Checked]):
 
 
 class Passes(Generic[Wanted, Checked]):
-    """`check` tells what a view that is opened now may be read for. It returns None if the query must read alone."""
+    """Forms the passes. `check` says what a view opened now may be read for, or None if the query must read alone."""
 
     def __init__(self, *, open_view: Callable[[], EngineView], check: Callable[[Wanted], Checked | None]) -> None:
         self._open_view = open_view
@@ -63,7 +63,7 @@ class Passes(Generic[Wanted, Checked]):
             self._begin(joined)
 
     def _begin(self, joined: Pass[Wanted, Checked]) -> None:
-        """There is no await between the checks and the view. If this raises, the other queries read alone."""
+        """Run the checks and open the view, with no await in between. If this raises, the other queries read alone."""
         checked = {wanted: self._check(wanted) for wanted in joined.checked}
         joined.view = self._open_view()
         joined.checked = checked

@@ -26,7 +26,7 @@ KEPT_S = 10.0
 """The answer of a sort that was not quick is kept, because the attempt may still time out waiting for another node."""
 
 KEPT_BYTES_MAX = 16 * MIB
-"""For all kept answers (P12). A retry that finds none sorts again."""
+"""The limit for all kept answers together (P12). A retry that finds none sorts again."""
 
 
 @dataclass(slots=True)
@@ -39,12 +39,12 @@ class RunningSort(Generic[Answer]):
 
     @property
     def may_be_joined(self) -> bool:
-        """A caller can handle an error and ask again, with a new plan, before the failed sort is removed."""
+        """Whether a retry may wait for this sort. A failed one may still be listed when its caller asks again."""
         return self.is_kept or not self.task.done()
 
 
 class RunningSorts(Generic[Answer]):
-    """`reusable_bytes` returns the size of an answer, or None if a retry needs a new one."""
+    """The sorts of one node. `reusable_bytes` returns the size of an answer, or None if a retry needs a new one."""
 
     def __init__(self, *, supervisor: Supervisor, reusable_bytes: Callable[[Answer], int | None]) -> None:
         self._supervisor = supervisor

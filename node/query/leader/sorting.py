@@ -30,11 +30,11 @@ from ..planning.field_bounds import ANY_VALUE, Scope, Values, values_of
 from ..planning.index_choice import excludes_null, own_path
 
 SORT_WORK_MAX = 128 * MIB
-"""For one page on all nodes together (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""
+"""The most work for one page, on all nodes together (P12). A record counts about twice its size, plus 2 KiB."""
 
 CHUNK_MATCHES_MAX = 1_000
 CHUNK_BYTES_MAX = MIB
-"""The source is read in such parts. Smaller ones need less memory, and more seeks."""
+"""The source is read in chunks of this size. Smaller ones need less memory, but more seeks."""
 
 Read: TypeAlias = Callable[[Sequence[int], QuerySpec], Sliced[Any]]
 """Gives the NodeMatches of some groups for a query that does not sort, always from the same view."""
@@ -68,7 +68,7 @@ class BestMatches:
 
 
 def sorted_query(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[NodeMatches]:
-    """Raises INDEX_NEEDED beyond the limits of a sort, RECORD_NOT_SORTABLE, and as `read`."""
+    """Read and sort one page. Raises INDEX_NEEDED beyond a sort's limits, RECORD_NOT_SORTABLE, and as `read`."""
     assert spec.result.sorting is not None, "another query needs no such stage"
     page = SortedPage(spec=spec, sorting=spec.result.sorting)
     return page.cost.counting(page.of_groups(read, groups), WORK_PER_STEP)
@@ -85,14 +85,14 @@ def share_of_limits(records: int, work: int, sorting: Sorting) -> float:
 
 
 def check_work(work: int) -> None:
-    """Raises INDEX_NEEDED."""
+    """Raise INDEX_NEEDED if a sort has done too much work."""
     if work > SORT_WORK_MAX:
         message = f"a sort does at most {SORT_WORK_MAX // MIB} MiB of work, and this one needs more"
         raise InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(SORT_WORK_MAX)})
 
 
 class SortedPage:
-    """`source` finds the first matches to sort. `cost` has the work that a leader's generators have yielded so far."""
+    """Collects one page of a sort. `source` reads the first chunk to sort, and `cost` has the work so far."""
 
     def __init__(self, *, spec: QuerySpec, sorting: Sorting) -> None:
         limits = replace(spec.limits, matches_max=CHUNK_MATCHES_MAX, bytes_max=CHUNK_BYTES_MAX)
@@ -159,14 +159,14 @@ class SortedPage:
                 self.best.add(pair, row if spec.result.with_records else b"")
 
     def _selected(self, rows: list[Row]) -> list[Row]:
-        """Those that an index would read for the filter, so that a record with an array has the same place (P19)."""
+        """The rows that an index would read for the filter, so that a record with an array sorts as it would there."""
         for place, (edges, has_null) in enumerate(self._allowed):
             rows = [it for it in rows if (has_null if (own := it[place]) is None else bisect_right(edges, own) % 2)]
         return rows
 
     @cached_property
     def _allowed(self) -> list[tuple[list[bytes], bool]]:
-        """For the leading fields that the filter bounds: the starts and ends of their values, and whether null is."""
+        """The allowed values of each leading field that the filter bounds: their starts and ends, and null."""
         if (wanted := self._spec.test.filter) is None:
             return []
         root = Scope(reads_positions=True).within(wanted.root)
@@ -208,7 +208,7 @@ class AbsentFields:
 
 
 def _uncounted(steps: Sliced[bool]) -> Sliced[bool]:
-    """A warning must not push a sort over its limit of work."""
+    """Run steps without counting their work, because a warning must not push a sort over its limit."""
     try:
         while True:
             step = next(steps)

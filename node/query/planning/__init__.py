@@ -1,1 +1,1 @@
-"""Turns requests into plans: which index and ranges to read, on which partitions, and how to sort."""
+"""Turns a request into a plan: which index ranges to read, in which partitions and order. Start at planner.py."""

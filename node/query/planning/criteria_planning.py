@@ -1,4 +1,4 @@
-"""Turns the criteria of a request into the query that leaders answer: of the best index, or a scan (P19).
+"""Plans a request with *criteria* (a filter, a key prefix and a hash tag): chooses the best index, or a scan (P19).
 
 The gateway plans by the catalog that it has last seen. The query names the version of that catalog, and a leader that
 has a later one sends it instead of an answer. So an index that was ready before a call is considered for it, and no
@@ -67,7 +67,7 @@ SCAN = 0
 WITH_SHORT_LISTS = Scope(ranges_max=RANGES_MAX)
 
 NEARBY_INDEXES_MAX = 64
-"""So many indexes are looked at to explain why none serves."""
+"""The most indexes that are examined to explain why none serves a query."""
 
 
 class QueryPlan(NamedTuple):
@@ -88,7 +88,7 @@ class QueryPlan(NamedTuple):
 
 
 class Wanted(NamedTuple):
-    """What one call asks for. `choice` is that of its page token, None on the first page."""
+    """What one call asks for. `choice` is the index in its page token, None on the first page."""
 
     criteria: queries_pb2.Criteria
     filter: Filter
@@ -108,7 +108,7 @@ class Wanted(NamedTuple):
 
     @property
     def may_unite(self) -> bool:
-        """A token with a union shows that another gateway knows the level."""
+        """Whether an `$or` may use several indexes. A token with a union shows that the feature level allows it."""
         if self.choice is not None:
             return isinstance(self.choice, tuple)
         return self.has_unions and has_branches(self.filter)
@@ -133,7 +133,7 @@ class Wanted(NamedTuple):
         return self.user is None or self.user.allows(Right.QUERY, index.definition.name.encode())
 
     def may_use(self, index: KnownIndex) -> bool:
-        """Whether an index has all the records. The first rules give no entries to one with a NaN, for example."""
+        """Whether an index has all the records, and may be queried. The first rules skip some, such as one with NaN."""
         definition = index.definition
         is_complete = self.criteria.prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
         chosen = self.choice if isinstance(self.choice, tuple) else (self.choice,)
@@ -161,13 +161,13 @@ class Preferences(NamedTuple):
 
     order: Order = NO_ORDER
     choice: positions.Choice | None = None
-    """That of an earlier plan to keep."""
+    """The index of an earlier plan, which must be kept."""
     reading: Reading | None = None
-    """It has the consistency, which the planner raises if replicas disagree."""
+    """The consistency of the read, which the planner raises if replicas disagree."""
     sort: SortOptions | None = None
-    """Without them, the query fails if no index gives the order."""
+    """The options of an in-memory sort. Without them, the query fails if no index gives the order."""
     counted_order: str = ""
-    """For a count: the first sort field of the query whose matches it counts."""
+    """The first sort field of the query whose matches a count counts."""
     accepts_gap_refusal: bool = False
     """Whether an index may serve `$ne: null`, although leaders refuse the plan if it lacks a match (index_gaps.py)."""
 
@@ -263,7 +263,7 @@ class CriteriaPlanning:
 
     @property
     def _may_sort_by_index(self) -> bool:
-        """In ascending order the records without a value come first, so the filter must exclude them."""
+        """Whether an index may help the sort. Ascending, records without a value come first, so must be excluded."""
         wanted = self._wanted
         if not wanted.has_indexed_sorts or wanted.choice not in (None, SCAN):
             return False
@@ -374,7 +374,7 @@ def _by_index(wanted: Wanted, sort: PlannedSort, indexes: Sequence[KnownIndex]) 
 
 
 def _with_sort(planned: QueryPlan, sort: PlannedSort) -> QueryPlan:
-    """The index of a sort only saves work, so its page tokens are those of a scan."""
+    """Add a sort to a plan. Its index only saves work, so the page tokens are those of a scan."""
     if (index := sort.sorting.index) is None:
         return planned._replace(sort=sort)
     is_read_backwards = sort.sorting.descending != (0 in index.descending)
@@ -383,7 +383,7 @@ def _with_sort(planned: QueryPlan, sort: PlannedSort) -> QueryPlan:
 
 
 def _united_plan(wanted: Wanted, united: United, spec: QuerySpec, groups: Sequence[int]) -> QueryPlan:
-    """Raises InvalidRequest."""
+    """The plan that reads one index for each branch of an `$or`. Raises InvalidRequest."""
     prefix, user = wanted.criteria.prefix, wanted.user
     declared = {each.definition.name: each for each in united.known}
     spec = united_part(spec.with_source(declared=assumed_ids(declared)), united.branches, wanted.order)
@@ -432,7 +432,7 @@ def choose(
 def _last_resort(
     wanted: Wanted, catalog: KnownCatalog, unready: Mapping[int, LocalIndex | None]
 ) -> Sliced[Choice | RingholdError | None]:
-    """For a filter that bounds no ready index: a whole index for its `$ne: null`, or else the refusal."""
+    """Serve a filter that bounds no ready index by a whole index for its `$ne: null`, or return the refusal."""
     not_null = _not_null_indexes(wanted, catalog)
     if not_null and wanted.choice == SCAN:  # a leader has found a gap
         return None
@@ -467,7 +467,7 @@ def _not_null_indexes(wanted: Wanted, catalog: KnownCatalog) -> list[KnownIndex]
 def _united(
     wanted: Wanted, catalog: KnownCatalog, usable: Sequence[KnownIndex], rival: Access | None
 ) -> Sliced[United | None]:
-    """Among the indexes of a page token the same union is the best again, unless one of them has changed."""
+    """The best union of indexes for an `$or`. With a page token, None unless it is the token's union."""
     candidates = [each.definition for each in usable]
     union = yield from catalog.filter_shapes.union(candidates, wanted.filter, wanted.order, rival)
     known = [usable[each.position] for each in union]

@@ -1,4 +1,4 @@
-"""Finds values of one field of an index among which every record that matches a filter has an entry (P19).
+"""Derives from a filter the bounds of one index field: values among which every match has an entry (P19).
 
 The result may be wider than the filter, because leaders test each record that they find. It must never be narrower, so
 a condition that this module does not understand bounds nothing. docs/internals/query-execution.md has the reasons for
@@ -43,7 +43,7 @@ OPEN_ENDS = frozenset(
 """The starts and ends that only select a type."""
 
 ZONES_APART_MAX = timedelta(days=2)
-"""Two zones read one time without an offset as moments that are closer than this."""
+"""The most by which two time zones can differ in reading a time without an offset."""
 
 DEFAULTS_CACHED_MAX = 256
 UTC_ZONE = TimeZone("UTC")
@@ -101,7 +101,7 @@ class Values(msgspec.Struct, frozen=True):
 NO_VALUE = Values()
 NULL = Values(has_null=True)
 ANY_VALUE = Values(((b"", COMPOUND),))
-"""It bounds nothing, but says that the record has an entry."""
+"""All values but null. It bounds nothing, but says that the record has an entry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,8 +109,8 @@ class Scope:
     """Conditions that all hold for the record, or for one element of the array at the path `base`.
 
     `absent` and `present` are the whole paths that `$exists` speaks of, here or in a scope around this one.
-    `reads_positions` says that the index does so, which helps only outside of `$elemMatch`. More than `ranges_max`
-    values bound nothing.
+    `reads_positions`: the index reads numbers in a path as array positions, which helps only outside of `$elemMatch`.
+    More than `ranges_max` values bound nothing.
     """
 
     parts: Sequence[Condition] = ()
@@ -156,7 +156,7 @@ def values_of(field: IndexField, scope: Scope, *, descending: bool = False) -> V
 
 
 def sole_values_of(field: IndexField, scope: Scope, *, is_first: bool) -> Values | None:
-    """As `values_of`, for a record whose entries all have the same value in the field. Then all conditions count.
+    """The bounds of a field for a record that has only one value in it, so that all conditions count.
 
     A null in the first field has no entry, so [null, 1] is such a record, and a condition with null says nothing.
     """
@@ -168,7 +168,7 @@ def sole_values_of(field: IndexField, scope: Scope, *, is_first: bool) -> Values
 def _of_each_condition(
     field: IndexField, scope: Scope, of_inner: Callable[[IndexField, Scope], Values | None]
 ) -> list[Values]:
-    """A record has a value among each of these."""
+    """One set of values for each condition that bounds the field. A match has a value in each set."""
     found: list[Values] = []
     of_single_value: dict[Path, Values] = {}
     for part in scope.parts:
@@ -243,7 +243,7 @@ def _default_within(field: IndexField, parent: Path) -> Values | None:
 def values_of_comparison(
     field: IndexField, condition: Compare | OneOf | Prefix, scope: Scope = WHOLE_RECORD
 ) -> Values | None:
-    """For a condition on a path that the field reads."""
+    """The values that meet one comparison on a path that the field reads. None if it bounds nothing."""
     if isinstance(condition, Prefix):
         return _with_prefix(field, condition.operand)
     operator = condition.operator if isinstance(condition, Compare) else Operator.EQUAL
@@ -264,7 +264,7 @@ def _with_prefix(field: IndexField, operand: Operand) -> Values | None:
 
 
 def _of_any_text(field: IndexField) -> Values | None:
-    """An index refuses a record whose text it can't convert, but it takes the text "NaN" for no number at all."""
+    """The bounds for any string. An index refuses strings that it can't convert, but skips "NaN" as a number."""
     return None if field.conversion is Conversion.NUMBER else ANY_VALUE
 
 
@@ -287,7 +287,7 @@ def _of_operand(field: IndexField, operator: Operator, operand: Operand) -> Valu
 
 
 def _of_text(field: IndexField, operator: Operator, operand: Operand) -> Values | None:
-    """A text that the index reads in another way than the filter. Equal texts stay equal, but their order does not."""
+    """The bounds for a string that the index converts unlike the filter. That keeps equality, but not order."""
     if operator is not Operator.EQUAL or operand.conversion is not None or field.conversion is None:
         return _of_any_text(field)
     converted = convert_text(operand.value, field.conversion, field.zone)

@@ -46,7 +46,7 @@ ANY_NUMBER = 2**63
 
 
 SUGGESTED_FROM_MAX = 16
-"""So many fields of a filter are considered for an index."""
+"""The most fields of a filter that are considered for a suggested index."""
 
 CHECKED_BRANCHES_MAX = 8
 """Advice for an `$or` is checked for this many new indexes. Each one repeats the search for a union."""
@@ -101,7 +101,7 @@ class Unserved(NamedTuple):
 
 
 class Advice(NamedTuple):
-    """Sentences, and the fields of an index that would help."""
+    """Sentences that explain the problem, and the fields of an index that would help."""
 
     reasons: list[str]
     fields: Sequence[IndexField] = ()
@@ -109,7 +109,7 @@ class Advice(NamedTuple):
     """The index would lack matches without a value, so it needs a further condition, or a scan for them."""
 
     def field_texts(self, order: Order) -> tuple[str, ...]:
-        """The suggested fields end with the sort fields."""
+        """The suggested fields as they are written in an index. They end with the sort fields."""
         return signed_texts(self.fields, order.descending_places(len(self.fields) - len(order.fields)))
 
     def creation(self, query: Unserved) -> list[str]:
@@ -185,7 +185,7 @@ def _union_search(query: Unserved) -> UnionSearch:
 
 
 def _advice_for(query: Unserved) -> Sliced[Advice]:
-    """One index for the whole filter is better than one for each branch, so the branches come second."""
+    """Advise one index for the whole filter if possible, and otherwise one for each branch of its `$or`."""
     whole = yield from _advice_within(query.outer.within(query.filter.root), query)
     if not has_branches(query.filter):
         return whole
@@ -425,7 +425,7 @@ def other_directions(definition: IndexDefinition, order: Order) -> str:
 
 
 def gap_before_order(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:
-    """For an index that has the fields of the order: the field before them that lacks a value. Or empty."""
+    """Explain that the filter lacks a value for a field before an index's sort fields. Empty if it does not."""
     if not (place := order.place_in(definition)):
         return ""
     for count in range(1, place + 1):

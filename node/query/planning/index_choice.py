@@ -25,14 +25,14 @@ from .field_bounds import ANY_VALUE, Scope, Values, sole_values_of, values_of
 from .selection_ranges import compound_bounds, invalid
 
 ELEMENT_SCOPES_MAX = 4
-"""So many `$elemMatch` of a filter are tried for fields that lead through one array."""
+"""The most `$elemMatch` conditions that are tried for fields that lead through one array."""
 
 IMPLIED_CONVERSIONS = (None, Conversion.DATETIME, Conversion.DATE, Conversion.UUID, Conversion.NUMBER)
-"""An order needs not name these: whoever sorts by a date means the order of dates."""
+"""The conversions that an order need not name: whoever sorts by a date means the order of dates."""
 
 CONDITION_WORK_BYTES = 256
 VALUE_WORK_BYTES = 512
-"""Work is counted in bytes that are parsed. To look at a condition, and to encode a value, count as so many."""
+"""The work of examining a condition and of encoding a value, in the unit of parsed bytes."""
 
 Strength: TypeAlias = tuple[int, int, int]
 """How closely an index selects: by a unique value, by equalities, and by the ends of a range. Lower is better."""
@@ -98,7 +98,7 @@ def own_path(field: IndexField) -> Path:
 
 
 def is_sorted_by(wanted: IndexField, field: IndexField) -> bool:
-    """Whether a field of an index has all that an order says of it."""
+    """Whether an index field sorts as the `wanted` field of an order asks."""
     conversions = (wanted.conversion,) if wanted.conversion else IMPLIED_CONVERSIONS
     has_steps = wanted.steps == field.steps if wanted.has_substitutes else own_path(wanted) == own_path(field)
     has_zone = wanted.zone is None or are_alike(wanted.zone, field.zone)
@@ -171,7 +171,7 @@ class Access(NamedTuple):
         return -is_unique, -self.equalities, -ends
 
     def rank(self) -> tuple[Strength, int, int, int, str]:
-        """The best is the lowest."""
+        """A key by which the best access sorts first."""
         definition = self.definition
         is_partial = definition.filter is not None
         return self.strength, -is_partial, self.range_count, len(definition.fields), definition.name
@@ -258,7 +258,7 @@ Ranking = list[tuple[int, Access]]
 def ranked_within(
     candidates: Sequence[IndexDefinition], positions: Sequence[int], root: Scope, order: Order
 ) -> Sliced[Ranking]:
-    """Those of the candidates at the `positions` that serve."""
+    """Rank the candidates at `positions` that can serve the query, the best first."""
     found = []
     for position in positions:
         access = yield from access_to(candidates[position], root, order)
@@ -268,7 +268,7 @@ def ranked_within(
 
 
 def best_first(found: Ranking, root: Scope) -> Sliced[Ranking]:
-    """A range counts with the bounds that leaders use where the field has no arrays."""
+    """Sort indexes by rank. A range counts with the bounds that leaders use if the field has no arrays."""
     if len(found) < 2:
         return found
     ranks = {}

@@ -21,11 +21,11 @@ from .field_bounds import Scope, intersection
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Strength, ranked_within, sole_values_at
 
 PLANNED_BYTES_MAX = 4 * MIB
-"""Each index that is tried for a branch counts as the whole filter. Beyond this, no further `$or` is divided (P12)."""
+"""The budget of the search (P12). Each index that is tried for a branch costs the length of the whole filter."""
 
 
 class ServedBranch(NamedTuple):
-    """The candidate at `position` serves the records that meet the `scope`."""
+    """One branch of an `$or`, given as a `scope`, and the candidate index at `position` that serves it."""
 
     position: int
     access: Access
@@ -33,7 +33,7 @@ class ServedBranch(NamedTuple):
 
 
 def strength_of(union: Sequence[ServedBranch]) -> Strength:
-    """A union is as good as its worst branch. The best is the lowest."""
+    """The strength of a union, which is that of its worst branch. Lower is better."""
     return max(each.access.strength for each in union)
 
 
@@ -63,7 +63,7 @@ class UnionSearch:
         """Why indexes that may serve all branches are not united."""
 
     def best(self, rival: Access | None) -> Sliced[list[ServedBranch]]:
-        """Empty if there is none, or if it is no better than the `rival`, which serves the whole filter."""
+        """The best union. Empty if there is none, or if the `rival`, one index for the whole filter, is as good."""
         if rival is not None and rival.definition.unique and rival.has_whole_values:
             return []  # only the claims find a unique value that moves (P19)
         union = yield from self._divided([], parts_of(self._wanted.root), rival)

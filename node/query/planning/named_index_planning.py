@@ -35,27 +35,27 @@ from .request_filters import filter_of
 from .selection_ranges import check_combinations, check_lengths, check_paths, invalid, is_reversed, selected_ranges
 
 DISAGREEMENTS_MAX = 3
-"""Then a call gives up, because an index is being created or dropped."""
+"""A call gives up after this many differing catalogs, because an index is being created or dropped."""
 
 SHAPES_MAX = 512
 SHAPE_BYTES_MAX = 512
-"""A program has few shapes of queries. With more, the oldest is forgotten. Larger ones are planned each time."""
+"""Limits on the cached query *shapes*: requests without their values. Larger ones are planned each time."""
 
 
 NEEDS_SELECT = "hash_tag, count_by_value, fields and explain need `select`"
 
 
 class NamedPlanning:
-    """How a `Planning` that is given the names of its indexes follows the catalogs of the partitions."""
+    """The base of the plannings that are given index names. It follows the catalogs that partitions send."""
 
     _user: Permissions | None
     _shape: PlanShape | None = None
-    """That of the last plan."""
+    """The shape of the last plan."""
     _disagreements = 0
     _newest_version = 0
 
     def learn(self, sent: KnownCatalog, _newest: KnownCatalog) -> KnownCatalog:
-        """It follows the partition even to an older catalog: the index of that may still serve in all of them."""
+        """Adopt a partition's catalog, even an older one, whose index may still serve in all partitions."""
         assert self._shape is not None, "a partition has been asked"
         names = [name for name in self._shape.names if name in sent.local]
         for name in names:
@@ -98,11 +98,11 @@ class DeclarationPlanning(NamedPlanning):
         return Plan(spec, groups, definition_in(declared, name), declared)
 
     def probe_for(self, _error: RingholdError, /) -> None:
-        """It has no value that an outdated definition could refuse."""
+        """Never probe: the query has no value that an outdated definition could refuse."""
 
 
 class SelectionPlanning(NamedPlanning):
-    """Plans what a query selects. It heeds none of the options of a page."""
+    """Plans the records that a query selects, and ignores the options of a page."""
 
     def __init__(
         self, *, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits, user: Permissions | None
@@ -192,7 +192,7 @@ class SelectionPlanning(NamedPlanning):
 
 
 class PagePlanning(SelectionPlanning):
-    """Plans a page of GetByIndex, with its options. Programs repeat such queries, so their shapes are kept."""
+    """Plans a page of GetByIndex, with its options. Applications repeat such queries, so their shapes are cached."""
 
     async def plan(self, catalog: KnownCatalog) -> Plan:
         request, topology = self._request, self._topology

@@ -33,7 +33,7 @@ from .index_unions import ServedBranch, UnionSearch, parts_of
 
 FILTER_SHAPES_MAX = 512
 SHAPED_FILTER_BYTES_MAX = 2 * KIB
-"""A program has few shapes of filters. With more, the oldest is forgotten. Larger filters are planned each time."""
+"""Limits on the cached shapes, of which the oldest is dropped. Larger filters are planned each time."""
 
 
 class ShapePlan(NamedTuple):
@@ -59,7 +59,7 @@ class FilterShapes:
     def union(
         self, candidates: Sequence[IndexDefinition], wanted: Filter, order: Order, rival: Access | None
     ) -> Sliced[list[ServedBranch]]:
-        """As `UnionSearch.best`. It remembers where the rival has won: a model has an `$or` for each default."""
+        """Run `UnionSearch.best`, and cache the shapes for which `rival` wins: a model has an `$or` per default."""
         search = UnionSearch(candidates=candidates, wanted=wanted, order=order)
         if rival is None or len(wanted.text) > SHAPED_FILTER_BYTES_MAX or any(each.filter for each in candidates):
             return (yield from search.best(rival))
@@ -80,7 +80,7 @@ class FilterShapes:
         order: Order,
         outer: Scope = WHOLE_RECORD,
     ) -> Sliced[Ranking]:
-        """As `ranked`, but it may leave out indexes that can't be the best. `ids` stands for the candidates."""
+        """Rank indexes like `ranked`, but omit some that can't be the best. `ids` identifies the candidates."""
         if len(wanted.text) > SHAPED_FILTER_BYTES_MAX:
             return (yield from ranked(candidates, wanted, order, outer))
         key = ids, shape_of(wanted.root), order, outer.ranges_max
@@ -128,7 +128,7 @@ def is_usual_text(value: str) -> bool:
 
 
 def _kind(operand: Operand) -> Hashable:
-    """An operand at the edge of its type bounds an index less than others do, so it is a kind by itself."""
+    """The part of an operand that belongs to the shape. One at the edge of its type bounds less, so is kept whole."""
     match value := operand.value:
         case str():
             is_usual = is_usual_text(value)
@@ -159,13 +159,13 @@ def serves_any_value(access: Access, indexes: Sequence[IndexDefinition], wanted:
 
 
 def _depends_on_values(definition: IndexDefinition, names: set[str]) -> bool:
-    """A partial index serves only some values, and a field with a type only the texts that it can convert."""
+    """Whether an index serves only some operands, because it is partial or converts a filtered field."""
     named = [field for field in definition.fields if not names.isdisjoint(field.steps[0].member_names)]
     return definition.fields[0] in named and (definition.filter is not None or any(each.is_typed for each in named))
 
 
 def _sources_of(access: Access, wanted: Filter) -> list[int]:
-    """Empty unless each field of the index that the filter bounds is plain, selected, and has a single comparison."""
+    """The filter part that bounds each selected field. Empty unless all are plain, with one comparison each."""
     definition = access.definition
     if definition.filter is not None or definition.has_positions or any(it.has_substitutes for it in definition.fields):
         return []

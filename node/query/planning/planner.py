@@ -1,4 +1,4 @@
-"""Plans a query by the catalog that this gateway has last seen, and again if a partition knows better.
+"""Plans a query by the *catalog* of indexes that this gateway last saw, and again if a partition has another one.
 
 Each partition checks what was assumed, so a page never mixes partitions that disagree, and the cache needs no expiry.
 See docs/internals/query-execution.md.
@@ -25,7 +25,7 @@ Planned = TypeVar("Planned")
 Planned_co = TypeVar("Planned_co", covariant=True)
 
 PLANS_MAX = 48
-"""Each further plan of a call follows a change of the catalog, or leaves out one more of the indexes on a key."""
+"""The most plans for one call. Each further one follows a catalog change, or leaves out one more index."""
 
 NO_RIGHTS = Permissions("", {Right.READ: ()})
 
@@ -34,13 +34,13 @@ class Planning(Protocol[Planned_co]):
     """Makes the plans of one call."""
 
     async def plan(self, catalog: KnownCatalog) -> Planned_co:
-        """Raises RingholdError if the call can't be served by that catalog."""
+        """Make a plan from a catalog. Raises RingholdError if that catalog can't serve the call."""
 
     def probe_for(self, error: RingholdError) -> Probe | None:
         """What to ask before the call fails, if the error may only be due to an outdated catalog."""
 
     def learn(self, sent: KnownCatalog, newest: KnownCatalog, /) -> KnownCatalog:
-        """A partition has `sent` its catalog for an answer. Returns that of the next plan. Raises INDEX_NOT_READY."""
+        """Take the catalog that a partition has `sent`; return the one for the next plan. Raises INDEX_NOT_READY."""
 
 
 class PartitionReader(Protocol):
@@ -54,7 +54,7 @@ class PartitionReader(Protocol):
 
 
 class Planner:
-    """Has the newest catalog that one gateway has seen.
+    """Plans the queries of one gateway, and caches the newest catalog that it has seen.
 
     Its methods return the answer to a plan that all partitions agree with: `answer` is called again with another plan
     if it raises CatalogDiffers. They raise InvalidRequest, Unsupported, INDEX_NOT_READY, and as `answer`.
@@ -72,7 +72,7 @@ class Planner:
         answer: Callable[[Plan], Awaitable[Answer]],
         user: Permissions | None = None,
     ) -> Awaitable[Answer]:
-        """For a page of a query that names its indexes."""
+        """Plan and answer a page of GetByIndex, which names its indexes."""
         planning = PagePlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
         return self._until_agreed(planning, answer, deadline)
 
@@ -84,7 +84,7 @@ class Planner:
         answer: Callable[[Plan], Awaitable[Answer]],
         user: Permissions | None,
     ) -> Awaitable[Answer]:
-        """For what such a query selects, whatever its `page_token`, `explain`, `consistency` and `allow_partial`."""
+        """Plan and answer what a GetByIndex selects, ignoring its token, `explain`, consistency and `allow_partial`."""
         planning = SelectionPlanning(request=request, topology=topology, limits=self._scatter_gather.limits, user=user)
         return self._until_agreed(planning, answer, deadline)
 
@@ -98,7 +98,7 @@ class Planner:
         *,
         preferences: Preferences = NO_PREFERENCES,
     ) -> Awaitable[Answer]:
-        """For a query that leaves the index to the gateway. The user may read all keys with its prefix."""
+        """Plan and answer a query that leaves the index to the gateway. The user may read all keys with its prefix."""
         planning = CriteriaPlanning(
             criteria=criteria, topology=topology, limits=self._scatter_gather.limits, user=user, preferences=preferences
         )

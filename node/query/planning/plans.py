@@ -1,4 +1,4 @@
-"""What a gateway knows of the declared indexes, and the plans that it makes by that (planner.py)."""
+"""The types of planning: a gateway's copy of the index catalog, and the plans that it makes from that (planner.py)."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
@@ -26,7 +26,7 @@ PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 
 
 EDGE_BYTES_MAX = MIB
-"""For the bounds of all ranges of a query, which each node gets, and each operation of a deletion has."""
+"""The limit for the bounds of all ranges of a query, which go to each node and into each delete operation."""
 
 
 class Reading(Struct):
@@ -37,7 +37,7 @@ class Reading(Struct):
 
 
 def reading_of(request: PageRequest) -> Reading:
-    """Raises InvalidRequest."""
+    """The consistency options of a request. Raises InvalidRequest."""
     return Reading(is_stale(request.consistency), request.allow_partial)
 
 
@@ -113,12 +113,12 @@ class KnownCatalog:
     def __init__(self, sent: GroupCatalog) -> None:
         self.version = sent.catalog.version
         self.local = serving_in(sent)
-        """By name, with their states in that partition."""
+        """The indexes by name, with their states in that partition."""
         self.by_name = {name: known_index(each.entry) for name, each in self.local.items()}
         self.lasting = [self.by_name[name] for name, each in self.local.items() if each.state != DROPPING]
         self.by_prefix = PrefixTable((each.definition.prefix, each) for each in self.lasting)
         self.failed = {each.entry.id: each for each in self.local.values() if each.state == FAILED}
-        """By id. Only a later version can repair them."""
+        """The failed indexes by id. Only a later catalog version can repair them."""
         self.request_shapes: dict[tuple[bytes, int], PlanShape] = {}
         self.filter_shapes = FilterShapes()
         self.lookups: dict[Hashable, LookupPlan] = {}
@@ -160,9 +160,9 @@ def probe_of(names: Sequence[str], declared: Mapping[str, KnownIndex]) -> QueryS
 
 
 def not_ready(index: LocalIndex, user: Permissions | None) -> RingholdError:
-    """The progress is that of one partition. All of them have about as many records, and work at the same pace.
+    """The error for an index that is not ready, with the progress of one partition, which is typical of all.
 
-    It would show how many records there are, so a user who may not read all keys does not get it.
+    The progress would reveal how many records there are, so a user who may not read all keys does not get it.
     """
     state = LocalIndex.State.Name(index.state).removeprefix("STATE_")
     message = f"index {format_key(index.entry.name.encode())} is {state}"

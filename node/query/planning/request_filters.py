@@ -1,4 +1,4 @@
-"""What a gateway does with the filter of a request. Leaders evaluate it (reading/filtered_queries.py).
+"""Parses and checks a request's filter on the gateway. Leaders evaluate it (reading/filtered_queries.py).
 
 Version 0.2.0 would ignore the field `filter`. A filtered request therefore uses a new case of its `oneof`, which that
 version rejects, and gateways pass filters to leaders only from feature level 3.
@@ -19,7 +19,7 @@ from ...statemachine.levels import check_length_enabled, check_notation_enabled,
 
 
 def filter_of(request: Filterable, topology: Topology) -> Filter | None:
-    """None if all records match. Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
+    """The parsed filter; None if all records match. Raises InvalidRequest, and Unsupported below its level."""
     if not request.filter:
         return None
     parsed = parse_filter(request.filter)

@@ -1,4 +1,7 @@
-"""Turns what a query selects into ranges of pairs, by the definition of its index. Functions raise InvalidRequest."""
+"""Turns the values that a GetByIndex selects into ranges of its index. The functions raise InvalidRequest.
+
+A *pair* is an index value with a key, and `Bounds` are a range of pairs.
+"""
 
 from collections.abc import Mapping, Sequence
 from itertools import product
@@ -59,7 +62,7 @@ def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
 
 
 def check_paths(paths: Sequence[str]) -> None:
-    """Of the fields to which records are cut."""
+    """Check the paths of the fields that a query returns."""
     for path in paths:
         try:
             parse_path(path)
@@ -74,14 +77,14 @@ def check_combinations(count: int) -> None:
 
 
 def is_reversed(start: bytes, end: bytes) -> bool:
-    """Whether a range ends before it starts in any index. A conversion can change the order of digits and of texts."""
+    """Whether a range ends before it starts in any index. A conversion can reorder digits and strings."""
     if start <= end or start.lstrip(b"+-")[:1].isdigit():
         return False
     return start >= TYPED_START or ((start + end).isascii() and start.lower() > end.lower())
 
 
 def fields_of(request: Selecting, definition: IndexDefinition | None) -> Sequence[kv_pb2.FieldSelection]:
-    """What any kind of match selects in each field."""
+    """What a request selects in each index field, whichever kind of match it uses."""
     match request.WhichOneof("match"):
         case "select":
             fields = request.select.fields
@@ -226,7 +229,7 @@ def compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: b
 
 
 def _check_can_match(values: Sequence[bytes | None], field: IndexField | None) -> None:
-    """JSON has times and UUIDs only as texts. An empty answer would deny records that a filter finds by such values."""
+    """Refuse typed times or UUIDs for a field that stores them as strings, where they would silently match nothing."""
     if field is None or field.is_typed or not values or not all(each and each[0] in CONVERTED_TAGS for each in values):
         return
     kind = IndexValueType((values[0] or b"")[0]).name.lower()
@@ -317,7 +320,7 @@ def _within_type(start: bytes | None, end: bytes | None) -> ValueRange:
 
 
 def _folded(value: bytes, field: IndexField | None) -> bytes:
-    """Changes only a text for a caseless field. The zero with which a client includes or excludes a bound stays."""
+    """Fold the case of a string for a caseless field. A trailing zero, which includes or excludes a bound, stays."""
     if field is None or not field.is_caseless or value >= TYPED_START:
         return value
     try:
@@ -327,7 +330,7 @@ def _folded(value: bytes, field: IndexField | None) -> bytes:
 
 
 def _as_datetime(bound: bytes, field: IndexField) -> bytes:
-    """A date stands for the start of its day. With a zero after it, as an included end has it, for that of the next."""
+    """Turn a date bound into the start of its day, or of the next day if a zero follows, as in an included end."""
     if bound == bytes([IndexValueType.DATE]):
         return bytes([IndexValueType.DATETIME])
     try:
@@ -340,7 +343,7 @@ def _as_datetime(bound: bytes, field: IndexField) -> bytes:
 
 
 def _converted(value: bytes, field: IndexField, *, is_end: bool = False) -> bytes:
-    """A value for a field with a conversion. An open range of a type ends with the next tag."""
+    """Convert a value to the type of its field. An open range of a type ends with the next type's tag."""
     assert field.conversion, "only such a field has a type"
     tag = IndexValueType[field.conversion.name]
     if value >= TYPED_START:

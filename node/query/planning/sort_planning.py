@@ -30,11 +30,11 @@ _NO_VALUE = re.compile(r'null|(\{"[^"]*": ?)*\{\}+')
 
 
 AS_WRITTEN = 0
-"""In `read_by`: no index says how to read the field."""
+"""The entry of `read_by` for a field that is not read like any index."""
 
 
 class SortOptions(NamedTuple):
-    """The caller accepts a sort. A page token has given `read_by`, and a model `fields`, as its objects read them."""
+    """The options of a caller that accepts a sort. `read_by` comes from a page token, and `fields` from a model."""
 
     read_by: Sequence[int] = ()
     fields: Sequence[IndexField] = ()
@@ -43,7 +43,7 @@ class SortOptions(NamedTuple):
 
 
 class PlannedSort(NamedTuple):
-    """`refusal` says why no index gives the order. `read_by` has for each field the index that it is read like."""
+    """A sort in memory. `refusal` says why no index gives the order; `read_by` which index each field is read like."""
 
     sorting: Sorting
     read_by: tuple[int, ...]
@@ -52,7 +52,7 @@ class PlannedSort(NamedTuple):
     """Whether it scans for the matches that its index lacks, although the caller has not allowed a scan."""
 
     def with_remedy(self, error: RingholdError) -> RingholdError:
-        """For the error of a sort that is beyond its limits."""
+        """Add advice to the error of a sort that has exceeded its limits."""
         if self.refusal is None:
             message = f"{error.message}. An index now provides the order: restart the query"
             return error_for(error.reason, message, error.details)
@@ -67,7 +67,7 @@ def is_for_lack_of_index(chosen: object) -> bool:
 def planned_sort(
     order: Order, options: SortOptions, indexes: Sequence[KnownIndex], limits: Limits, refusal: object
 ) -> PlannedSort | RingholdError:
-    """`indexes` are those that cover the records. Returns the error that a newer catalog might not give.
+    """Plan a sort, given the `indexes` that cover the records. Returns errors that a newer catalog might not give.
 
     Raises InvalidRequest.
     """
@@ -97,7 +97,7 @@ def planned_sort(
 
 
 def _readings(written: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, IndexField]:
-    """An order by `created` must not depend on whether the index that reads it as a time serves the filter (P19).
+    """How each index reads a sort field. The order must not depend on which index serves the filter (P19).
 
     A partial index says nothing of the records outside of it.
     """
@@ -106,7 +106,7 @@ def _readings(written: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, I
 
 
 def _typed_readings(field: IndexField, indexes: Sequence[KnownIndex]) -> dict[int, IndexField]:
-    """A model sorts dates and UUIDs as strings. Its indexes convert them, which keeps the order but not the pairs."""
+    """The indexes that convert a model's string field to a date or UUID, which keeps the order but not the pairs."""
     typed = [] if field.conversion else [replace(field, conversion=it) for it in (Conversion.DATE, Conversion.UUID)]
     whole = [each for each in indexes if each.definition.filter is None]
     return {each.token_id: it for each in whole for it in typed if reads_alike(it, each.definition.fields[0])}
@@ -123,7 +123,7 @@ def without_source(refusal: object, of_source: RingholdError) -> RingholdError:
 
 
 def before_sorts(refusal: RingholdError) -> RingholdError:
-    """The error keeps its reason, by which clients know to try another index."""
+    """The refusal below the level of sorts. It keeps its reason, by which clients know to try another index."""
     if refusal.reason != Reason.INDEX_NEEDED:
         return refusal
     return error_for(
