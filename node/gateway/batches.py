@@ -89,7 +89,7 @@ class BatchCommand(msgspec.Struct):
         )
 
 
-def share_keys(commands: Sequence[BatchCommand]) -> bool:
+def have_common_key(commands: Sequence[BatchCommand]) -> bool:
     """Whether two commands change the same key, so that a retry of the first could overtake the second."""
     keys = [set(map(key_of, each.operations)) for each in commands]
     return len(set().union(*keys)) < sum(map(len, keys))
@@ -125,13 +125,13 @@ class BatchInProgress:
         self._response_bytes = 0
         self._zones: ZoneBudget | None = None
         self._is_full = False
-        self._gathering: ResponseReservation | None = None
+        self._reservation: ResponseReservation | None = None
         self._large_read = asyncio.Lock()
         self._filling: Slice | None = None
         """The time slice that all reads of a large batch share, because their answers arrive together."""
 
-    async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: ResponseMemory) -> kv_pb2.BatchResponse:
-        """Run the batch as `Gateway.batch` describes. The records that it reads count toward `room`."""
+    async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, memory: ResponseMemory) -> kv_pb2.BatchResponse:
+        """Run the batch as `Gateway.batch` describes. The records that it reads count toward `memory`."""
         response = kv_pb2.BatchResponse()
         self._results = [response.results.add() for _ in range(len(request.operations))]
         self._is_large = len(self._results) > per_slice(OPERATION_WORK)
@@ -156,7 +156,7 @@ class BatchInProgress:
                 ordered.append(commands)
             else:
                 independent += commands
-        async with room.enter() if self._reads else nullcontext() as self._gathering:
+        async with memory.enter() if self._reads else nullcontext() as self._reservation:
             if len(self._reads) > READS_PER_WAVE:
                 reads = [self._read_in_waves()]
             else:
@@ -298,14 +298,14 @@ class BatchInProgress:
 
     def _reserve(self, rows: Sequence[bytes | None]) -> Sequence[bytes | None]:
         """Reserve room in the response for the first rows that fit, and return them. Raises Overloaded."""
-        assert self._gathering is not None
+        assert self._reservation is not None
         size, fitting = 0, rows
         for count, row in enumerate(rows):
             if self._response_bytes + size + len(row or b"") > self._bytes_max:
                 fitting = rows[:count]
                 break
             size += len(row or b"")
-        self._gathering.add(size)
+        self._reservation.add(size)
         self._response_bytes += size
         self._is_full |= len(fitting) < len(rows)
         return fitting
@@ -350,7 +350,7 @@ class BatchInProgress:
         return positions if len(positions) > 1 else []
 
     def _need_order(self, commands: Sequence[BatchCommand]) -> bool:
-        return bool(self._linked(commands)) or share_keys(commands)
+        return bool(self._linked(commands)) or have_common_key(commands)
 
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition in their order."""

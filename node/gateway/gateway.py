@@ -32,7 +32,7 @@ from ..query.execution.guarded_queries import GuardedQueries
 from ..query.execution.index_pages import index_page, index_sizes
 from ..query.execution.partial_results import offers_shares
 from ..query.execution.pipeline import Pipeline
-from ..query.execution.query_pages import QueryPages
+from ..query.execution.query_pages import QueryService
 from ..query.execution.scan_pages import scan_page
 from ..query.execution.scatter_gather import ScatterGather
 from ..query.leader.local_query import LocalQueries
@@ -177,7 +177,7 @@ class Gateway:
         self.leader_cache = router.leader_cache
         self.further_operations = 0
         """How many operations have arrived in batches, not counting the first operation of each batch."""
-        self._batch_room = ResponseMemory(limits.gathered_bytes_max)
+        self._batch_memory = ResponseMemory(limits.gathered_bytes_max)
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._scatter_gather = ScatterGather(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._scatter_gather)
@@ -197,7 +197,7 @@ class Gateway:
         self.coalescer = LookupCoalescer(limits=limits, clock=clock)
         self.routes = self._pipeline.routes
         self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
-        self._query_pages = QueryPages(pipeline=self._pipeline, planner=self._planner)
+        self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner)
         self._guarded_queries = GuardedQueries(
             scatter_gather=self._scatter_gather, planner=self._planner, turns=self.turns
         )
@@ -478,7 +478,7 @@ class Gateway:
             submitter=self.submitter, topology=self._topology, limits=self.limits, user=user, deadline=deadline
         )
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        response = await batch.run(request, request_id, self._batch_room)
+        response = await batch.run(request, request_id, self._batch_memory)
         if self.turns.queues:
             for operation, result in zip(request.operations, response.results, strict=True):
                 if result.HasField("get"):

@@ -22,7 +22,7 @@ from ..router.commit_timer import CommitTimer, time_out
 from ..router.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from ..router.peer_service import in_task
 from ..router.request_timing import MICROS_PER_S, micros, slowest_stages
-from ..router.router import call_when_done, read_waiting, warm_records
+from ..router.router import call_when_done, prefetch_records, read_waiting
 from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import COMMANDS_S_MAX, IterationSlice
@@ -112,7 +112,7 @@ class LeaderService:
 
     async def _read_stale(self, request: Request) -> Reply:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
-        await warm_records(self._groups, group, keys, bytes_max, request.timeout_ms / 1000)
+        await prefetch_records(self._groups, group, keys, bytes_max, request.timeout_ms / 1000)
         return read_reply(self._groups.read_stale(group, keys, bytes_max), keys)
 
     async def _read_waiting(self, request: Request) -> Reply:

@@ -26,8 +26,8 @@ OVERDRAFT = 2
 class ResponseReservation:
     """What one request holds of a `ResponseMemory`."""
 
-    def __init__(self, room: "ResponseMemory", reserved: int) -> None:
-        self._room = room
+    def __init__(self, memory: "ResponseMemory", reserved: int) -> None:
+        self._memory = memory
         self.counted = reserved
         self.size = 0
 
@@ -35,7 +35,7 @@ class ResponseReservation:
         """Count records that the request keeps until it ends. Raises Overloaded; then it must drop them."""
         self.size += size
         if self.size > self.counted:
-            self._room.grow(self)
+            self._memory.grow(self)
 
 
 class ResponseMemory:
@@ -51,22 +51,22 @@ class ResponseMemory:
     @asynccontextmanager
     async def enter(self) -> AsyncIterator[ResponseReservation]:
         """Reserve memory for one request. Raises Overloaded if there is none within `WAIT_S_MAX`."""
-        gathering = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
+        reservation = await self._wait() if self._waiting or self.bytes >= self._bytes_max else self._admit()
         try:
-            yield gathering
+            yield reservation
         finally:
-            self._expected = max(self._expected_min, gathering.size, int(self._expected * EXPECTED_DECAY))
-            self._release(gathering)
+            self._expected = max(self._expected_min, reservation.size, int(self._expected * EXPECTED_DECAY))
+            self._release(reservation)
 
-    def grow(self, gathering: ResponseReservation) -> None:
+    def grow(self, reservation: ResponseReservation) -> None:
         """See `ResponseReservation.add`."""
-        if gathering not in self._running:  # a late answer to a request that has failed
+        if reservation not in self._running:  # a late answer to a request that has failed
             return
-        self._expected = max(self._expected, gathering.size)
-        grown = self.bytes + gathering.size - gathering.counted
-        if grown > OVERDRAFT * self._bytes_max and gathering is not next(iter(self._running)):
+        self._expected = max(self._expected, reservation.size)
+        grown = self.bytes + reservation.size - reservation.counted
+        if grown > OVERDRAFT * self._bytes_max and reservation is not next(iter(self._running)):
             raise no_room()
-        self.bytes, gathering.counted = grown, gathering.size
+        self.bytes, reservation.counted = grown, reservation.size
 
     async def _wait(self) -> ResponseReservation:
         turn: asyncio.Future[ResponseReservation] = asyncio.get_running_loop().create_future()
@@ -82,14 +82,14 @@ class ResponseMemory:
             timer.cancel()
 
     def _admit(self) -> ResponseReservation:
-        gathering = ResponseReservation(self, self._expected)
-        self._running[gathering] = None
-        self.bytes += gathering.counted
-        return gathering
+        reservation = ResponseReservation(self, self._expected)
+        self._running[reservation] = None
+        self.bytes += reservation.counted
+        return reservation
 
-    def _release(self, gathering: ResponseReservation) -> None:
-        del self._running[gathering]
-        self.bytes -= gathering.counted
+    def _release(self, reservation: ResponseReservation) -> None:
+        del self._running[reservation]
+        self.bytes -= reservation.counted
         while self._waiting and (self.bytes < self._bytes_max or self._waiting[0].done()):
             if not (turn := self._waiting.popleft()).done():
                 turn.set_result(self._admit())

@@ -238,7 +238,7 @@ class Router:
             for replica in chain([self.node_id], self.other_replicas(group)):
                 try:
                     if replica == self.node_id:
-                        await warm_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
+                        await prefetch_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
                         return self.groups.read_stale(group, keys, bytes_max)
                     request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
                     reply = await self.request(replica, group, request, attempts.timeout_s(), deadline)
@@ -447,7 +447,7 @@ class Router:
                     if attempts.is_outcome_unknown:
                         failure.earlier_doubt = attempts.unless_in_doubt(failure)
                     raise failure
-                case RingholdError() if not (is_passing(failure, proposal.command) or attempts.is_outcome_unknown):
+                case RingholdError() if not (is_transient(failure, proposal.command) or attempts.is_outcome_unknown):
                     raise failure  # the next attempt would be rejected too, and no earlier one was applied
                 case _:  # a retry may succeed, or provide the outcome of an earlier attempt
                     await attempts.handle_failure(failure, is_hopeless=self.is_hopeless(proposal.group))
@@ -549,14 +549,14 @@ def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], ob
     then()
 
 
-def is_passing(failure: RingholdError, command: Command) -> bool:
+def is_transient(failure: RingholdError, command: Command) -> bool:
     """Whether a rejection is transient, so that another attempt of the command may succeed soon."""
     if isinstance(failure, KeysLocked):
         return command.step is None or command.step.may_wait
     return isinstance(failure, Unavailable | DiskFullForNow | Mispredicted)
 
 
-async def warm_records(groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float) -> None:
+async def prefetch_records(groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float) -> None:
     """Prefetch the records that are not cached. Raises RequestLost, so that abandoned reads do not pile up."""
     if cold_rows := groups.cold_rows(group, keys):
         try:
@@ -573,7 +573,7 @@ async def read_waiting(
 
     Raises NotLeader, RequestLost, KeysLocked.
     """
-    await warm_records(groups, group, keys, bytes_max, timeout_s)
+    await prefetch_records(groups, group, keys, bytes_max, timeout_s)
     try:
         if groups.has_read_lease(group):
             return groups.read(group, keys, bytes_max)

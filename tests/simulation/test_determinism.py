@@ -70,7 +70,7 @@ import msgspec
 from ringhold.node.gateway.bulk import delete_range, key_pages
 key_pages.KEYS_PER_PAGE_MAX = delete_range.PARTITIONS_PER_PAGE = 1
 msgspec.convert([b"id", [(1, b"a"), (1, b"b")], b""], key_pages.PendingKeys)
-msgspec.convert([b"id", [(0, 1, b"a"), (1, 1, b"b")], 2], delete_range.Position)
+msgspec.convert([b"id", [(0, 1, b"a"), (1, 1, b"b")], 2], delete_range.RangeDeletePosition)
 """
 
 

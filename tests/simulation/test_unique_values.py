@@ -20,7 +20,7 @@ from ringhold.api.client._core.wire import options_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.query.execution import pipeline
 from ringhold.node.query.execution.scatter_gather import ScatterGather
-from ringhold.node.query.execution.unique_values import Draft, Settling
+from ringhold.node.query.execution.unique_values import Draft, PageSettler
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long
@@ -107,7 +107,7 @@ async def test_a_value_that_moves_between_the_answers_of_two_partitions_is_found
 
 
 def after_one_read(monkeypatch, write):
-    settled, writes = Settling.settled, [write]
+    settled, writes = PageSettler.settled, [write]
 
     async def settle_and_write(*arguments):
         page = await settled(*arguments)
@@ -116,7 +116,7 @@ def after_one_read(monkeypatch, write):
             await pass_time(0.1)
         return page
 
-    monkeypatch.setattr(Settling, "settled", settle_and_write)
+    monkeypatch.setattr(PageSettler, "settled", settle_and_write)
 
 
 @pytest.mark.parametrize("counts", [False, True], ids=["sort", "count"])
@@ -207,7 +207,7 @@ async def test_claims_give_back_whatever_the_partitions_have_missed(monkeypatch)
             by_filter(pairs, order_by=["-c"]),
         ]
         rights = {Right.READ: (b"k",), Right.QUERY: (b"",)}
-        settled = Settling.settled
+        settled = PageSettler.settled
         for request, limit, user in product(requests, (1, 2, 10), (None, Permissions("u", rights))):
             request.limit = limit
             if isinstance(request, queries_pb2.QueryRequest):
@@ -218,7 +218,7 @@ async def test_claims_give_back_whatever_the_partitions_have_missed(monkeypatch)
             assert right
             assert await all_pages(node, request, user) == right, (request, user)
             with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(Settling, "settled", lambda it, page, *rest: settled(it, emptied(page), *rest))
+                patch.setattr(PageSettler, "settled", lambda it, page, *rest: settled(it, emptied(page), *rest))
                 assert await all_pages(node, request, user) == right, (request, user)
 
 
@@ -232,13 +232,13 @@ async def test_a_page_that_ends_within_a_value_is_extended_to_its_holder(monkeyp
     async with cluster(1) as made:
         await built(node := made.node(0))
         await store(node, {b"m": "x", b"n": "y"})
-        settled = Settling.settled
+        settled = PageSettler.settled
 
         def ending_early(settling, page, values):
             return settled(settling, page._replace(matches=[], more=True, resume=values[0] + b"a"), values)
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Settling, "settled", ending_early)
+            patch.setattr(PageSettler, "settled", ending_early)
             page = await node.gateway.get_by_index(by_index("x", "y"), soon(node))
         rest = await node.gateway.get_by_index(by_index("x", "y", page_token=page.next_page_token), soon(node))
         assert [[each.key for each in it.matches] for it in (page, rest)] == [[b"m"], [b"n"]]

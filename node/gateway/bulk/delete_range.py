@@ -27,7 +27,7 @@ from ...statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ...statemachine.query_spec import NO_INDEX
 from ...statemachine.records import RANGE_KEYS_MAX
 from ...storage.keyspace import Bounds
-from .key_pages import stopped_by_mode
+from .key_pages import read_only_error
 
 PARTITIONS_PER_PAGE = 8
 """Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""
@@ -35,7 +35,7 @@ PARTITIONS_PER_PAGE = 8
 LOWEST_KEY = b"\x00"
 
 
-class Cursor(msgspec.Struct, array_like=True):
+class PartitionCursor(msgspec.Struct, array_like=True):
     """Where the deletion continues in a partition."""
 
     partition: Annotated[int, msgspec.Meta(ge=0)]
@@ -43,11 +43,11 @@ class Cursor(msgspec.Struct, array_like=True):
     key: bytes
 
 
-Cursors: TypeAlias = Annotated[list[Cursor], msgspec.Meta(max_length=PARTITIONS_PER_PAGE)]
+Cursors: TypeAlias = Annotated[list[PartitionCursor], msgspec.Meta(max_length=PARTITIONS_PER_PAGE)]
 """An alias, because Python 3.14 evaluates annotations at first use, when a test may have lowered the limit."""
 
 
-class Position(msgspec.Struct, array_like=True):
+class RangeDeletePosition(msgspec.Struct, array_like=True):
     """The content of a page token. The deletion has not begun in the partitions from `next_partition` on."""
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
@@ -70,7 +70,11 @@ class RangeDeletes:
         check_selection(request, self._limits)
         bounds = selected_keys(request)
         checksum = page_token.query_checksum(NO_INDEX, "delete", bounds, descending=False)
-        position = self._decode(request.page_token, checksum, topology) if request.page_token else Position(b"", [], 0)
+        position = (
+            self._decode(request.page_token, checksum, topology)
+            if request.page_token
+            else RangeDeletePosition(b"", [], 0)
+        )
         try:
             count, cursors = await self._delete(position, bounds, owner_at(topology.feature_level, user), deadline)
             added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
@@ -78,30 +82,32 @@ class RangeDeletes:
         except (InvalidRequest, DataLoss):
             raise
         except ReadOnly as error:
-            raise stopped_by_mode(error) from error
+            raise read_only_error(error) from error
         except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
             missing = error.details.get("partition", "")
             message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"
             raise error_for(Reason.INCOMPLETE, message, {"missing": missing}) from error
         if not cursors:
             return kv_pb2.DeleteRangeResponse(count=count)
-        following = Position(self._rng.randbytes(REQUEST_ID_BYTES), cursors, position.next_partition + len(added))
+        following = RangeDeletePosition(
+            self._rng.randbytes(REQUEST_ID_BYTES), cursors, position.next_partition + len(added)
+        )
         return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token_of(following, checksum))
 
-    def _decode(self, token: bytes, checksum: bytes, topology: Topology) -> Position:
-        position = position_in(token, checksum, Position)
+    def _decode(self, token: bytes, checksum: bytes, topology: Topology) -> RangeDeletePosition:
+        position = position_in(token, checksum, RangeDeletePosition)
         for cursor in position.cursors:
             if cursor.partition >= topology.partitions or not 0 < len(cursor.key) <= self._limits.key_bytes_max:
                 raise page_token.damaged_token()
         return position
 
-    async def _first_cursor(self, partition: int, deadline: float) -> Cursor:
+    async def _first_cursor(self, partition: int, deadline: float) -> PartitionCursor:
         answer = await self._router.read(group_of_partition(partition), (), deadline)
-        return Cursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)  # an anchor of 0 would mean none
+        return PartitionCursor(partition, max(1, answer.log_time_ms), LOWEST_KEY)  # an anchor of 0 would mean none
 
     async def _delete(
-        self, position: Position, bounds: Bounds, owner: bytes | None, deadline: float
-    ) -> tuple[int, list[Cursor]]:
+        self, position: RangeDeletePosition, bounds: Bounds, owner: bytes | None, deadline: float
+    ) -> tuple[int, list[PartitionCursor]]:
         """Run the commands of a page. Returns the number of deleted records, and the cursors that are not at an end."""
         commands: list[tuple[int, Command]] = []
         for cursor in position.cursors:
@@ -116,5 +122,5 @@ class RangeDeletes:
             results = applied_outcome(applied, changes=None).results
             count += sum(result.version > 0 for result in results)
             if results and (next_key := results[-1].row):
-                cursors.append(Cursor(cursor.partition, max(1, applied.log_time_ms), next_key))
+                cursors.append(PartitionCursor(cursor.partition, max(1, applied.log_time_ms), next_key))
         return count, cursors

@@ -24,7 +24,7 @@ ROUNDS_MAX = 64
 """A request gives up without a change after other writes have taken its record this many times."""
 
 
-class Choice(msgspec.Struct, array_like=True, frozen=True):
+class RecordChoice(msgspec.Struct, array_like=True, frozen=True):
     """The chosen record, with the id and anchor of its patch. A `version` of 0 requires only that it still matches."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=1)]
@@ -37,7 +37,7 @@ class Note(msgspec.Struct, array_like=True, frozen=True):
     """The stored choice of one round. `checksum` identifies the request. Without a `choice`, no record has matched."""
 
     checksum: bytes
-    choice: Choice | None
+    choice: RecordChoice | None
 
 
 _decode_note = msgspec.msgpack.Decoder(Note).decode

@@ -191,7 +191,7 @@ class KeyPages:
             command = Command(request_id, anchor_ms, operations, len(keys), owner=owner, has_patches=has_patches)
             proposed.append((group, command))
         answers = await self.submit(proposed, deadline)
-        with repeating_advised():
+        with failures_as_incomplete():
             return [
                 applied_outcome(applied, changes=len(command.keys)).results
                 for command, applied in zip(commands, answers, strict=True)
@@ -200,7 +200,7 @@ class KeyPages:
     async def submit(self, commands: Sequence[tuple[int, Command]], deadline: float) -> list[Applied]:
         """Run commands concurrently. Raises InvalidRequest, DataLoss, and Incomplete if the page should be repeated."""
         answers = []
-        with repeating_advised():
+        with failures_as_incomplete():
             for applied in await self._submitter.submit_many(commands, deadline):
                 if isinstance(applied, RingholdError):
                     raise applied
@@ -209,18 +209,18 @@ class KeyPages:
 
 
 @contextmanager
-def repeating_advised() -> Iterator[None]:
+def failures_as_incomplete() -> Iterator[None]:
     try:
         yield
     except (InvalidRequest, DataLoss):
         raise
     except ReadOnly as error:
-        raise stopped_by_mode(error) from error
+        raise read_only_error(error) from error
     except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
         message = f"the page may be applied in part ({error.reason}); repeat it with the same token"
         raise error_for(Reason.INCOMPLETE, message, {"missing": error.details.get("partition", "")}) from error
 
 
-def stopped_by_mode(error: ReadOnly) -> ReadOnly:
+def read_only_error(error: ReadOnly) -> ReadOnly:
     """The error for a read-only cluster. Its refusal is stored, so repeating the page would not help."""
     return ReadOnly(error.reason, f"{error.message}. If it froze during this call, some records are changed")

@@ -48,7 +48,7 @@ from ...statemachine.operations import (
 from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
 from ...transactions.plans import group_of_key
 from ...transactions.submitter import Submitter
-from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
+from .first_notes import ROUNDS_MAX, Note, Notes, RecordChoice, has_lost
 from .key_pages import KeyPages
 from .patch_matches import refuse_filter_notation
 
@@ -100,7 +100,7 @@ class Cohort:
         self.ended = asyncio.Event()
 
 
-class Attempt:
+class PatchAttempt:
     """One call's patch of a record. Once `ended`, it has the new `version` and `value`, or version 0 if it failed."""
 
     def __init__(self) -> None:
@@ -120,8 +120,8 @@ class Rivals:
     def __init__(self) -> None:
         self._calls: Counter[bytes] = Counter()
         self._cohorts: dict[bytes, Cohort] = {}
-        self._running: dict[bytes, Attempt] = {}
-        self._succeeded: dict[bytes, Attempt] = {}
+        self._running: dict[bytes, PatchAttempt] = {}
+        self._succeeded: dict[bytes, PatchAttempt] = {}
         self._kept_bytes = 0
 
     @contextmanager
@@ -151,7 +151,7 @@ class Rivals:
         """The number of running calls that may want the same records."""
         return self._calls[home_key]
 
-    def after(self, key: bytes, version: int) -> Attempt | None:
+    def after(self, key: bytes, version: int) -> PatchAttempt | None:
         """An attempt that has replaced this version of a record, or else one that may be about to."""
         done = self._succeeded.get(key)
         return done if done is not None and done.version > version else self._running.get(key)
@@ -160,7 +160,7 @@ class Rivals:
     def attempting(self, key: bytes) -> Iterator[None]:
         """Mark a record as being patched. However the attempt ends, the calls that wait for it continue."""
         assert key not in self._running, "a call waits for the attempt of its rival"
-        self._running[key] = Attempt()
+        self._running[key] = PatchAttempt()
         try:
             yield
         finally:
@@ -182,7 +182,7 @@ class Rivals:
         self._kept_bytes -= size_of(key, self._succeeded.pop(key))
 
 
-def size_of(key: bytes, attempt: Attempt) -> int:
+def size_of(key: bytes, attempt: PatchAttempt) -> int:
     return ENTRY_BYTES + len(key) + len(attempt.value)
 
 
@@ -347,10 +347,10 @@ class FirstPatches:
             candidates = await self._first_matches(call)
         return None
 
-    async def _still_matches(self, call: FirstCall, rival: Attempt) -> bool:
+    async def _still_matches(self, call: FirstCall, rival: PatchAttempt) -> bool:
         return await filter_in_time(call.wanted.matches_sliced(rival.value), call.deadline - self._router.clock.now())
 
-    async def _wait_for(self, rival: Attempt, deadline: float) -> None:
+    async def _wait_for(self, rival: PatchAttempt, deadline: float) -> None:
         """Wait until a rival's attempt ends. Raises Overloaded if too little time would be left."""
         reserved_s = min(RESERVED_ROUNDS * median_low(self._rounds_s), RESERVED_S_MAX)
         if not await wait_at_most(rival.ended, deadline - reserved_s - self._router.clock.now()):
@@ -389,12 +389,14 @@ class FirstPatches:
                 return page
             query.page_token = page.next_page_token
 
-    async def _choice_of(self, call: FirstCall, candidate: Candidate) -> Choice:
+    async def _choice_of(self, call: FirstCall, candidate: Candidate) -> RecordChoice:
         """Choose a candidate. With an order its version is fixed, because a changed record may no longer be first."""
         ((anchor_ms, key),) = await self._pages.anchored([candidate.key], call.topology, call.deadline)
-        return Choice(key, candidate.version if call.request.order_by else 0, self._pages.new_request_id(), anchor_ms)
+        return RecordChoice(
+            key, candidate.version if call.request.order_by else 0, self._pages.new_request_id(), anchor_ms
+        )
 
-    async def _patched(self, call: FirstCall, choice: Choice) -> kv_pb2.Record | None:
+    async def _patched(self, call: FirstCall, choice: RecordChoice) -> kv_pb2.Record | None:
         """Patch the record and return it; None if another write came first. A transaction's outcome keeps it."""
         key = choice.key
         condition = Condition(ConditionKind.VERSION, choice.version) if choice.version else None

@@ -55,7 +55,7 @@ MONGODB_UPDATES = {
 """MongoDB's operators of an update, with what a patch has for each."""
 
 
-class Turn(msgspec.Struct, array_like=True, frozen=True):
+class PageClaim(msgspec.Struct, array_like=True, frozen=True):
     """The request id and anchor under which a page is claimed. All tokens for one page of a run share them."""
 
     request_id: Annotated[bytes, msgspec.Meta(min_length=REQUEST_ID_BYTES, max_length=REQUEST_ID_BYTES)]
@@ -67,7 +67,7 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
 
     pending: PendingKeys
     following: WalkPosition | None
-    turn: Turn | None
+    turn: PageClaim | None
 
 
 async def refuse_filter_notation(merge: bytes) -> None:
@@ -127,7 +127,7 @@ class MatchPatches:
             return response
         if turn is None and not request.dry_run:
             read = await self._scatter_gather.router.read(asked_groups(criteria, topology)[0], (), deadline)
-            turn = Turn(self._pages.new_request_id(), max(1, read.log_time_ms))
+            turn = PageClaim(self._pages.new_request_id(), max(1, read.log_time_ms))
         pending = PendingKeys(self._pages.new_request_id(), await self._pages.anchored(keys, topology, deadline), b"")
         response.next_page_token = token_of(PatchPage(pending, following, turn), checksum)
         return response
@@ -172,7 +172,7 @@ class MatchPatches:
 
     async def _claim(
         self, page: PatchPage, group: int, topology: Topology, deadline: float, user: Permissions | None
-    ) -> Turn:
+    ) -> PageClaim:
         """Make this token the only one for its page, and return the turn of the next. Raises InvalidRequest.
 
         Each repetition of a page makes another token for the next. If two of these were used, both could have a key.
@@ -192,7 +192,7 @@ class MatchPatches:
         if read_outcome(applied).verdict is Verdict.REUSED:
             raise page_token.invalid_token("a later token of this run has been used: continue with the last one")
         # The stored outcome has the log time of the first attempt.
-        return Turn(xxh3_128_digest(page.turn.request_id), applied_outcome(applied, changes=None).log_time_ms)
+        return PageClaim(xxh3_128_digest(page.turn.request_id), applied_outcome(applied, changes=None).log_time_ms)
 
     async def _patch(
         self,

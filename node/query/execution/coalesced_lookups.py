@@ -90,18 +90,18 @@ class LookupCoalescer:
         if shape.try_join(member, timeout_s):
             await _wait(woken, shape.patience_s(timeout_s))
         else:
-            is_busy, party = shape.is_busy, shape.new_party(member, timeout_s)
+            is_busy, lookup_group = shape.is_busy, shape.new_party(member, timeout_s)
             try:
                 if is_busy:
                     await next_iteration()
-                if party.should_collect:
+                if lookup_group.should_collect:
                     woken.clear()
-                    await _wait(woken, party.collecting_s())
-                if len(members := party.close()) == 1:
+                    await _wait(woken, lookup_group.collecting_s())
+                if len(members := lookup_group.close()) == 1:
                     return await self._alone(member, ask)
-                await self._ask_for(party, members, ask)
+                await self._ask_for(lookup_group, members, ask)
             finally:
-                party.end()
+                lookup_group.end()
         if member.refusal is not None:
             raise member.refusal
         if member.answer is None:
@@ -120,16 +120,16 @@ class LookupCoalescer:
         return response
 
     async def _ask_for(
-        self, party: LookupGroup, members: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
+        self, lookup_group: LookupGroup, members: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
     ) -> None:
         try:
             response = await ask(coalesced_request(members, self._limits.page_items_max))
         except RingholdError as error:
-            party.fail(error)
+            lookup_group.fail(error)
             if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
                 raise
         else:
-            party.accept(response, _items_in(members[0], response))
+            lookup_group.accept(response, _items_in(members[0], response))
 
 
 async def _wait(woken: asyncio.Event, seconds: float) -> None:

@@ -80,7 +80,7 @@ UNWRITTEN_ROW = ROW.ljust(ROW_HEAD_BYTES, b"\x00") + NO_INDEXES
 REFUSED_FIELDS = frozenset({"page_token", "offset", "stored_format", "start_at", "reversed", "walk", "shares"})
 
 
-class Asked(Struct, frozen=True):
+class GuardedCall(Struct, frozen=True):
     """A checked request, and the values derived from it. `own_writes` has None for a deleted key."""
 
     request: queries_pb2.QueryRequest
@@ -91,10 +91,10 @@ class Asked(Struct, frozen=True):
     topology: Topology
 
 
-class Examination:
+class SourceReader:
     """Reads a `source` until it has `limit` matches, and tracks what it has seen. `matches` are (key, row)."""
 
-    def __init__(self, *, asked: Asked, wanted: Filter, source: Source, limit: int) -> None:
+    def __init__(self, *, asked: GuardedCall, wanted: Filter, source: Source, limit: int) -> None:
         self.source = source
         self.matches: list[Match] = []
         self.examined = len(source.ranges) or 1
@@ -114,7 +114,7 @@ class Examination:
         return max(self.examined / EXAMINED_MAX, self.examined_bytes / EXAMINED_BYTES_MAX)
 
     async def run(
-        self, scatter_gather: ScatterGather, groups: Sequence[int], gathering: ResponseReservation, share_max: float
+        self, scatter_gather: ScatterGather, groups: Sequence[int], reservation: ResponseReservation, share_max: float
     ) -> bool:
         """Read the source. Returns False if that takes more than `share_max`. Raises as `ScatterGather.gather`."""
         source, asked = self.source, self._asked
@@ -128,7 +128,7 @@ class Examination:
             spec = QuerySpec(source, limits, test, Output(with_records=True))
             gathered = await scatter_gather.gather(groups, spec, Reading(), asked.deadline)
             page = gathered.merge(spec, groups)
-            gathering.add(response_bytes(page.matches))
+            reservation.add(response_bytes(page.matches))
             if leader_skips:  # the entries of other shards, and the few that were read beyond the page
                 self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
                 self.examined += skipped
@@ -197,7 +197,7 @@ class GuardedQueries:
         self._scatter_gather = scatter_gather
         self._planner = planner
         self._turns = turns
-        self._room = ResponseMemory(scatter_gather.limits.gathered_bytes_max // 4)
+        self._memory = ResponseMemory(scatter_gather.limits.gathered_bytes_max // 4)
         """The memory budget for the matches, which are kept from page to page."""
 
     async def answer(
@@ -212,11 +212,11 @@ class GuardedQueries:
         criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
         criteria.MergeFrom(request.criteria)
         own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
-        asked = Asked(request, tag, order, own_writes, deadline, topology)
+        asked = GuardedCall(request, tag, order, own_writes, deadline, topology)
         self._scatter_gather.limits.check_key(turn_key := key_of_query(criteria))
         preferences = Preferences(order, sort=sort_options(request, Cursor()))
-        async with self._room.enter() as gathering:
-            answer = partial(self._answer, asked, gathering)
+        async with self._memory.enter() as reservation:
+            answer = partial(self._answer, asked, reservation)
             response = await self._planner.run_criteria(
                 criteria, topology, deadline, user, answer, preferences=preferences
             )
@@ -226,10 +226,10 @@ class GuardedQueries:
         return response
 
     async def _answer(
-        self, asked: Asked, gathering: ResponseReservation, planned: QueryPlan
+        self, asked: GuardedCall, reservation: ResponseReservation, planned: QueryPlan
     ) -> queries_pb2.QueryResponse:
         request = asked.request
-        examination, is_in_order = await self._examined(asked, gathering, planned)
+        examination, is_in_order = await self._examined(asked, reservation, planned)
         read = await with_pauses(examination.read_ranges(planned))
         response = queries_pb2.QueryResponse(
             read_token=encode_read_token(read), examined=examination.examined, topology_epoch=asked.topology.epoch
@@ -252,20 +252,20 @@ class GuardedQueries:
         return response
 
     async def _examined(
-        self, asked: Asked, gathering: ResponseReservation, planned: QueryPlan
-    ) -> tuple[Examination, bool]:
+        self, asked: GuardedCall, reservation: ResponseReservation, planned: QueryPlan
+    ) -> tuple[SourceReader, bool]:
         """Examine a source that is small enough. Also returns whether its matches are in the query's order.
 
         All queries of a transaction share one limit, which the entries of other shards must not use up.
         """
-        smallest: tuple[Examination, bool] | None = None
+        smallest: tuple[SourceReader, bool] | None = None
         limit = 0 if asked.request.count_only else asked.request.limit
         for source, is_in_order in sources_of(asked, planned):
-            examination = Examination(
+            examination = SourceReader(
                 asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
             )
             share_max = 1.0 if smallest is None else smallest[0].share
-            if await examination.run(self._scatter_gather, planned.plan.groups, gathering, share_max):
+            if await examination.run(self._scatter_gather, planned.plan.groups, reservation, share_max):
                 smallest = examination, is_in_order
                 if examination.skipped <= SKIPPED_FEW:
                     break
@@ -293,7 +293,7 @@ def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
     check_paths(request.fields)
 
 
-def sources_of(asked: Asked, planned: QueryPlan) -> list[tuple[Source, bool]]:
+def sources_of(asked: GuardedCall, planned: QueryPlan) -> list[tuple[Source, bool]]:
     """The sources that contain all matches, each with whether it gives the query's order.
 
     The range of keys serves for any plan, also for one that unites several indexes. The size of an index's ranges
@@ -317,7 +317,9 @@ def sources_of(asked: Asked, planned: QueryPlan) -> list[tuple[Source, bool]]:
     return [(entries, is_unordered or gives_order), (keys, is_unordered)]
 
 
-def results_of(asked: Asked, planned: QueryPlan, stored: list[Match], *, is_in_order: bool) -> Sliced[Sequence[Match]]:
+def results_of(
+    asked: GuardedCall, planned: QueryPlan, stored: list[Match], *, is_in_order: bool
+) -> Sliced[Sequence[Match]]:
     """The stored matches and those among the writes of the transaction, as the request wants them."""
     request = asked.request
     matches = list(stored)

@@ -28,7 +28,7 @@ from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
 from .scatter_gather import GatheredPage, ScatterGather
 from .sort_warnings import sorted_records
 from .unique_lookup import UniqueLookups
-from .unique_values import Settling, unique_values
+from .unique_values import PageSettler, unique_values
 from .visible_matches import visible_page
 
 
@@ -63,8 +63,8 @@ class Pipeline:
         found = await (self._visible if selection.hides_keys else self._merged)(selection, spec, context)
         if values:
             router = self.scatter_gather.router
-            settling = Settling(lookups=self._lookups, router=router, selection=selection, spec=spec, context=context)
-            found.page = await settling.settled(found.page, values)
+            settler = PageSettler(lookups=self._lookups, router=router, selection=selection, spec=spec, context=context)
+            found.page = await settler.settled(found.page, values)
         self.routes.add_read(has_tag=selection.has_tag)
         return found
 

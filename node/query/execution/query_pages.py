@@ -1,6 +1,6 @@
 """Serves the Query call, which gives a filter and an order, and leaves the choice of an index to the planner.
 
-`QueryPages.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
+`QueryService.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
 reads one page through the pipeline (pipeline.py) and builds the response.
 
 A *pair* is an index value with a key, and gives a match its position. A page token holds a `Cursor`: the chosen index,
@@ -114,7 +114,7 @@ class QueryCall(msgspec.Struct, frozen=True):
         return (plan.spec.source.descending ^ self.request.reversed) != is_descending(self.request)
 
 
-class QueryPages:
+class QueryService:
     """Serves `Queries/Query` at one gateway."""
 
     def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:

@@ -82,15 +82,15 @@ class ScatterGather:
         self.router = router
         self.local_queries = local_queries
         self.limits = limits
-        self._room = ResponseMemory(limits.gathered_bytes_max)
+        self._memory = ResponseMemory(limits.gathered_bytes_max)
 
     async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
         if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
             return own
-        async with self._room.enter() as gathering:
+        async with self._memory.enter() as reservation:
             question = PageQuestion(
-                scatter_gather=self, spec=spec, reading=reading, groups=len(groups), gathering=gathering
+                scatter_gather=self, spec=spec, reading=reading, groups=len(groups), reservation=reservation
             )
             page = question.page
             page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
@@ -129,7 +129,7 @@ class PageQuestion(Question):
         spec: QuerySpec,
         reading: Reading,
         groups: int,
-        gathering: ResponseReservation,
+        reservation: ResponseReservation,
     ) -> None:
         super().__init__(scatter_gather.router)
         self.is_stale = reading.is_stale
@@ -138,7 +138,7 @@ class PageQuestion(Question):
         self._spec = spec
         self.allows_partial = reading.allows_partial
         self._groups = groups
-        self._gathering = gathering
+        self._reservation = reservation
         self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
         self._nodes_in_round = 0
         self._round_began_at = 0.0
@@ -167,17 +167,17 @@ class PageQuestion(Question):
             assigned.setdefault(chosen, []).append(group)
         return assigned
 
-    def _share(self, groups: Sequence[int]) -> QuerySpec:
+    def _node_spec(self, groups: Sequence[int]) -> QuerySpec:
         """The query with the limits for the node that answers for `groups`."""
         return node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
 
     async def ask_here(self, groups: Sequence[int]) -> Refusals:
         await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
         query = self._local_queries.query_stale if self.is_stale else self._local_queries.query
-        return self._add(self.router.node_id, groups, await query(groups, self._share(groups)))
+        return self._add(self.router.node_id, groups, await query(groups, self._node_spec(groups)))
 
     def request(self, groups: Sequence[int]) -> Request:
-        return Request(query=encode_query(groups, self._share(groups), is_stale=self.is_stale))
+        return Request(query=encode_query(groups, self._node_spec(groups), is_stale=self.is_stale))
 
     def is_pending(self, reply: Reply) -> bool:
         return reply.query.is_sorting
@@ -196,7 +196,7 @@ class PageQuestion(Question):
         """Add the answer of a node, which names `leaders` for the groups that it refuses. Raises Overloaded."""
         page, answered = self.page, set(groups).difference(answer.refused)
         if answered:
-            self._gathering.add(response_bytes(answer.answer.matches))
+            self._reservation.add(response_bytes(answer.answer.matches))
             page.answers.append(answer.answer)
             page.sources.append((node, len(answered), self.router.clock.now() - self._round_began_at))
             if answer.counts:

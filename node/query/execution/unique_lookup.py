@@ -42,7 +42,7 @@ COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 UNANSWERED_MAX = 3
 """After this many empty answers, the claim's only replica is damaged, or its leader runs version 0.3.0."""
 
-Told: TypeAlias = Holder | RingholdError | None
+ClaimAnswer: TypeAlias = Holder | RingholdError | None
 """What the leader of a claim answers: the holder, a transient error, or nothing."""
 
 
@@ -152,7 +152,7 @@ class UniqueLookups:
 
     async def _learn_complete(
         self, group: int, lookup: Lookup, ids: Sequence[int], confirm: Callable[[], Awaitable[None]], deadline: float
-    ) -> Told:
+    ) -> ClaimAnswer:
         """Note the indexes as complete if they are. Returns the last answer of the leader, and raises as `confirm`.
 
         The partition of a claim may have finished its build while another has not yet claimed the value.
@@ -172,7 +172,7 @@ class UniqueLookups:
             self._complete_ids.update(ids)
         return after
 
-    async def _find(self, group: int, lookup: Lookup, deadline: float) -> Told:
+    async def _find(self, group: int, lookup: Lookup, deadline: float) -> ClaimAnswer:
         """Asks the leader of the claim. Leaves half of the time for asking all partitions."""
         router = self._router
         until = (router.clock.now() + deadline) / 2

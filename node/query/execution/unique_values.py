@@ -120,7 +120,7 @@ def _overlaps(place: bytes, bounds: Bounds) -> bool:
     return bounds.start < prefix_end(place) and (not bounds.end or place < bounds.end)
 
 
-class Settling:
+class PageSettler:
     """Settles one page. Raises KeysLocked if values keep moving until the deadline, and as `UniqueLookups`."""
 
     def __init__(
@@ -136,7 +136,7 @@ class Settling:
         self._router = router
         self._selection = selection
         self._spec = spec
-        self._asking = context
+        self._context = context
 
     async def settled(self, page: Page, values: Sequence[bytes]) -> Page:
         draft = Draft(page=page, spec=self._spec, values=values)
@@ -147,7 +147,7 @@ class Settling:
             for start in range(0, len(doubts), DOUBTS_AT_ONCE):
                 some = dict(doubts[start : start + DOUBTS_AT_ONCE])
                 if not asked.isdisjoint(some):
-                    if not await self._router.retry_policy.pause(repeats, self._asking.deadline):
+                    if not await self._router.retry_policy.pause(repeats, self._context.deadline):
                         raise keys_locked()
                     repeats += 1
                 asked.update(some)
@@ -165,10 +165,10 @@ class Settling:
 
     async def _look_up(self, draft: Draft, value: bytes) -> None:
         """Look up a value that no record had. If its claim can't be read, the answer of the partitions stands."""
-        holder = await self._lookups.holder_of(value, self._selection, self._asking)
+        holder = await self._lookups.holder_of(value, self._selection, self._context)
         row = None
         if holder is not None and holder.key:
-            row = await self._lookups.as_match(holder.key, holder.row, self._spec, self._asking.deadline)
+            row = await self._lookups.as_match(holder.key, holder.row, self._spec, self._context.deadline)
             draft.replace(holder.key, row)
         if row is None:
             draft.vacant.add(value)
@@ -176,6 +176,6 @@ class Settling:
     async def _read_again(self, draft: Draft, keys: Sequence[bytes]) -> None:
         """Reread the records that had the same value. The one that has lost it may have another selected value."""
         for key in keys:
-            group = group_of_key(key, self._asking.topology.partitions)
-            (row,) = (await self._router.read(group, (key,), self._asking.deadline)).rows
-            draft.replace(key, row and await self._lookups.as_match(key, row, self._spec, self._asking.deadline))
+            group = group_of_key(key, self._context.topology.partitions)
+            (row,) = (await self._router.read(group, (key,), self._context.deadline)).rows
+            draft.replace(key, row and await self._lookups.as_match(key, row, self._spec, self._context.deadline))

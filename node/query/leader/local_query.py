@@ -382,10 +382,12 @@ class LocalQueries:
                 is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
                 pause = next_slice if is_light else next_idle_slice
                 if self._groups.page_warming.needs_keys():
-                    page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)
+                    page = PagePrefetcher(
+                        engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause
+                    )
                     spec, pause = replace(spec, announce=page.announce), page.pause
                 if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
-                    await self._warm_seeks(groups, spec, until)
+                    await self._prefetch_seeks(groups, spec, until)
                 steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
                 result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
                 if spec.result.aggregate is not None:
@@ -405,7 +407,7 @@ class LocalQueries:
         found = found if spec.source is planned else found._replace(is_narrowed=True)
         return NodeAnswer(found, refused, viewed.selected.behind_ms, lost, counts)
 
-    async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
+    async def _prefetch_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Prefetch the place at which the query begins in each group."""
         source = spec.source.by_index()[0]
         firsts = source.ranges_in_order()[:1] if source.ranges else [source.bounds]
@@ -519,7 +521,7 @@ def max_behind_ms(behind_ms: Iterable[int | None]) -> int | None:
     return furthest
 
 
-class PageWarming:
+class PagePrefetcher:
     """Prefetches the records of one query's page during its pauses, because the read itself can't await.
 
     `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/warming.py.

@@ -18,7 +18,7 @@ Wanted = TypeVar("Wanted", bound=Hashable)
 Checked = TypeVar("Checked")
 
 
-class Pass(Generic[Wanted, Checked]):
+class QueryPass(Generic[Wanted, Checked]):
     """A shared view, and what was checked for each kind of query when it was opened. Both are None until it begins."""
 
     def __init__(self) -> None:
@@ -41,13 +41,13 @@ class Passes(Generic[Wanted, Checked]):
     def __init__(self, *, open_view: Callable[[], EngineView], check: Callable[[Wanted], Checked | None]) -> None:
         self._open_view = open_view
         self._check = check
-        self._next: Pass[Wanted, Checked] = Pass()
+        self._next: QueryPass[Wanted, Checked] = QueryPass()
 
     def is_wanted(self, wanted: Wanted) -> bool:
         """Whether such a query waits for the next pass."""
         return wanted in self._next.checked
 
-    def join(self, wanted: Wanted) -> Pass[Wanted, Checked]:
+    def join(self, wanted: Wanted) -> QueryPass[Wanted, Checked]:
         """Return the pass that begins next. The caller must `wait_for` it, and `leave` it whatever happens."""
         joined = self._next
         assert joined.view is None, "a query joins a pass that has begun"
@@ -55,14 +55,14 @@ class Passes(Generic[Wanted, Checked]):
         joined.checked[wanted] = None
         return joined
 
-    async def wait_for(self, joined: Pass[Wanted, Checked]) -> None:
+    async def wait_for(self, joined: QueryPass[Wanted, Checked]) -> None:
         """Let the other queries of this iteration join, and return when the pass has begun."""
         await asyncio.sleep(0)
         if joined is self._next:
-            self._next = Pass()
+            self._next = QueryPass()
             self._begin(joined)
 
-    def _begin(self, joined: Pass[Wanted, Checked]) -> None:
+    def _begin(self, joined: QueryPass[Wanted, Checked]) -> None:
         """Run the checks and open the view, with no await in between. If this raises, the other queries read alone."""
         checked = {wanted: self._check(wanted) for wanted in joined.checked}
         joined.view = self._open_view()

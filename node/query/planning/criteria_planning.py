@@ -140,7 +140,7 @@ class Wanted(NamedTuple):
         return is_complete and (self.choice is None or index.token_id in chosen) and self.may_query(index)
 
 
-class Choice(NamedTuple):
+class IndexChoice(NamedTuple):
     """An index that can serve, and how. For `$ne: null`, only the leaders know whether it has all matches."""
 
     known: KnownIndex
@@ -203,7 +203,7 @@ class CriteriaPlanning:
         self._groups = asked_groups(criteria, topology)
         self._limits = limits
         self._unready: dict[int, LocalIndex | None] = {}
-        self._chosen: Choice | United | RingholdError | None = None
+        self._chosen: IndexChoice | United | RingholdError | None = None
         self._version = 0
         self._is_catalog_current = False
         """Once a leader has sent its catalog in this call, later versions don't matter, however many follow."""
@@ -224,7 +224,7 @@ class CriteriaPlanning:
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
-        if shape is not None and isinstance(chosen, Choice):
+        if shape is not None and isinstance(chosen, IndexChoice):
             self._remember(shape, chosen, planned, catalog)
         return planned if sort is None else _with_sort(planned, sort)
 
@@ -238,7 +238,7 @@ class CriteriaPlanning:
         user = wanted.user and wanted.user.user
         return wanted.criteria.prefix, wanted.criteria.hash_tag, equality.field, type(equality.value), user
 
-    def _remember(self, shape: Hashable, chosen: Choice, planned: QueryPlan, catalog: KnownCatalog) -> None:
+    def _remember(self, shape: Hashable, chosen: IndexChoice, planned: QueryPlan, catalog: KnownCatalog) -> None:
         wanted = self._wanted
         prefix = wanted.criteria.prefix
         if prefix != chosen.known.definition.prefix or wanted.criteria.hash_tag:
@@ -255,7 +255,7 @@ class CriteriaPlanning:
         value = encode_index_value(wanted.filter.equality.value)
         bounds = equals_bounds(value)
         access = Access(known.definition, (Values(((value, value + b"\x00"),)),))
-        self._chosen = Choice(known, access, [bounds])
+        self._chosen = IndexChoice(known, access, [bounds])
         spec = replace(spec, source=replace(spec.source, bounds=bounds), test=replace(spec.test, filter=wanted.filter))
         plan = Plan(spec, self._groups, definition, declared)
         why = partial(why_no_index, wanted, catalog, catalog.failed, is_scan=False)
@@ -285,7 +285,7 @@ class CriteriaPlanning:
         if isinstance(source, RingholdError):
             self._chosen = without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
-        is_unbounded = is_for_lack_of_index(source) or (isinstance(source, Choice) and source.may_have_gaps)
+        is_unbounded = is_for_lack_of_index(source) or (isinstance(source, IndexChoice) and source.may_have_gaps)
         if self._may_sort_by_index and (source is None or (is_unbounded and wanted.sorts_by_not_null)):
             ready = [each for each in covering if each.id not in unready]
             # On a first page, a model reads its fields only like the indexes that may serve.
@@ -308,7 +308,7 @@ class CriteriaPlanning:
 
     def learn(self, sent: KnownCatalog, newest: KnownCatalog) -> KnownCatalog:
         self._is_catalog_current = True
-        if sent.version <= self._version and isinstance(self._chosen, Choice | United):
+        if sent.version <= self._version and isinstance(self._chosen, IndexChoice | United):
             if self._reading.is_stale:  # a replica may be behind
                 self._reading.is_stale = False
             else:
@@ -319,7 +319,7 @@ class CriteriaPlanning:
         return newest
 
     def _plan(
-        self, wanted: Wanted, chosen: Choice | United | None, catalog: KnownCatalog, outdated_from: int
+        self, wanted: Wanted, chosen: IndexChoice | United | None, catalog: KnownCatalog, outdated_from: int
     ) -> QueryPlan:
         limits, groups = self._limits, self._groups
         prefix = wanted.criteria.prefix
@@ -355,21 +355,23 @@ class CriteriaPlanning:
         return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys, why)
 
 
-def _is_mirrored(order: Order, chosen: Choice | United | None) -> bool:
+def _is_mirrored(order: Order, chosen: IndexChoice | United | None) -> bool:
     if chosen is None:
         return False
     known = chosen.known[0] if isinstance(chosen, United) else chosen.known
     return order.is_mirrored_in(known.definition)
 
 
-def _by_index(wanted: Wanted, sort: PlannedSort, indexes: Sequence[KnownIndex]) -> tuple[Choice, PlannedSort] | None:
+def _by_index(
+    wanted: Wanted, sort: PlannedSort, indexes: Sequence[KnownIndex]
+) -> tuple[IndexChoice, PlannedSort] | None:
     """The sort with an index in place of a scan. A page may end at any of its keys, so the user must see them all."""
     visible = list(filter(wanted.may_read_all, indexes))
     best = best_sort_index(sort.sorting, visible, wanted.root, wanted.criteria.prefix)
     if best is None:
         return None
     known, index = best
-    whole_index = Choice(known, Access(known.definition, (ANY_VALUE,)), ())
+    whole_index = IndexChoice(known, Access(known.definition, (ANY_VALUE,)), ())
     return whole_index, sort._replace(sorting=replace(sort.sorting, index=index))
 
 
@@ -407,7 +409,7 @@ def _check_size(ranges: Sequence[Bounds]) -> None:
 
 def choose(
     wanted: Wanted, catalog: KnownCatalog, unready: Mapping[int, LocalIndex | None]
-) -> Sliced[Choice | United | RingholdError | None]:
+) -> Sliced[IndexChoice | United | RingholdError | None]:
     """The best indexes, None for a scan, or the error if neither serves. `unready` has what partitions said, by id."""
     usable = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
     ids = tuple([each.id for each in usable])
@@ -425,19 +427,19 @@ def choose(
         if united := (yield from _united(wanted, catalog, ready, best and best[1])):
             return united
     if best is not None:
-        return Choice(usable[best[0]], best[1], (yield from best[1].ranges_in_slices()))
+        return IndexChoice(usable[best[0]], best[1], (yield from best[1].ranges_in_slices()))
     return None if wanted.may_scan else (yield from _last_resort(wanted, catalog, unready))
 
 
 def _last_resort(
     wanted: Wanted, catalog: KnownCatalog, unready: Mapping[int, LocalIndex | None]
-) -> Sliced[Choice | RingholdError | None]:
+) -> Sliced[IndexChoice | RingholdError | None]:
     """Serve a filter that bounds no ready index by a whole index for its `$ne: null`, or return the refusal."""
     not_null = _not_null_indexes(wanted, catalog)
     if not_null and wanted.choice == SCAN:  # a leader has found a gap
         return None
     if whole := next((each for each in not_null if wanted.may_use(each) and each.id not in unready), None):
-        return Choice(whole, Access(whole.definition, (ANY_VALUE,)), (), may_have_gaps=True)
+        return IndexChoice(whole, Access(whole.definition, (ANY_VALUE,)), (), may_have_gaps=True)
     if awaited := (yield from _awaited(wanted, catalog, unready)) or next(filter(wanted.may_use, not_null), None):
         return still_unready(awaited, unready[awaited.id], wanted.user)
     if wanted.choice not in (None, SCAN):

@@ -27,7 +27,7 @@ Planned_co = TypeVar("Planned_co", covariant=True)
 PLANS_MAX = 48
 """The most plans for one call. Each further one follows a catalog change, or leaves out one more index."""
 
-NO_RIGHTS = Permissions("", {Right.READ: ()})
+NO_PERMISSIONS = Permissions("", {Right.READ: ()})
 
 
 class Planning(Protocol[Planned_co]):
@@ -111,7 +111,9 @@ class Planner:
             await self._scatter_gather.gather(plan.groups, plan.spec, Reading(), deadline)
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
-        planning = DeclarationPlanning(name=name, topology=topology, limits=self._scatter_gather.limits, user=NO_RIGHTS)
+        planning = DeclarationPlanning(
+            name=name, topology=topology, limits=self._scatter_gather.limits, user=NO_PERMISSIONS
+        )
         return await self._until_agreed(planning, confirm, deadline)
 
     async def _until_agreed(
