@@ -19,7 +19,7 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 
 SECRET_FILE = "cluster-secret"  # noqa: S105 - the name of a file
-"""The name of the file that a node creates in its data folder."""
+"""The name of the file that a node creates in its data directory."""
 
 SECRET_LENGTH_MIN = 43
 """The characters of 32 random bytes in base64. In hexadecimal they have 64."""

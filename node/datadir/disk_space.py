@@ -1,4 +1,4 @@
-"""Monitors the free space on the device of the data folder, so that writes are refused before the device is full.
+"""Monitors the free space on the device of the data directory, so that writes are refused before the device is full.
 
 A node whose engine finds no space must stop. Below the reserve it still reads, deletes, and transfers its leaderships.
 See docs/operate/troubleshoot.md.
@@ -33,7 +33,7 @@ RECOVERED_PERCENT = 110
 """Space is sufficient again at this percentage of the reserve. At 100 % the state could change at every check."""
 
 COPY_FLOOR_PERCENT = 125
-"""A copy stops when only this percentage of the reserve is free, so that clients can still write (P22)."""
+"""A snapshot transfer (*copy*) stops at this percentage of the reserve, so that clients can still write (P22)."""
 
 MOVE_FLOOR_PERCENT = 200
 """A move begins only if it leaves this percentage of the reserve. The difference is for the errors of estimates."""
@@ -68,7 +68,7 @@ class DiskSpace(NamedTuple):
 
 
 class NoRoom(Exception):
-    """A copy would take the disk space that clients need."""
+    """A snapshot transfer would take the disk space that clients need."""
 
     def __init__(self, missing_bytes: int) -> None:
         super().__init__(f"the disk is full: the copy needs at least {ceil(missing_bytes / MIB)} MiB more")
@@ -76,16 +76,16 @@ class NoRoom(Exception):
 
 
 class Device(Protocol):
-    """The device that contains the data folder."""
+    """The device that contains the data directory."""
 
     async def disk_space(self) -> DiskSpace:
         """Does not block the event loop. Raises OSError."""
 
 
 class FolderDevice:
-    """The device of a data folder. It is queried in a thread, because a device that hangs may block for long.
+    """The device of a data directory. It is queried in a thread, because a device that hangs may block for long.
 
-    The folder has a file that only takes up space, the ballast. It is deleted when other programs have filled the
+    The directory has a file that only takes up space, the ballast. It is deleted when other processes have filled the
     device. Otherwise the node could not write at all: it would stop, and could not start to let clients delete records.
     """
 
@@ -95,7 +95,7 @@ class FolderDevice:
         self._ballast = folder / BALLAST_FILE
 
     async def disk_space(self) -> DiskSpace:
-        """The ballast counts as free space."""
+        """The space on the device, with the ballast counted as free."""
         return await asyncio.to_thread(self._adjust_ballast)
 
     def release_ballast(self) -> None:
@@ -140,7 +140,7 @@ class FolderDevice:
 
 
 class LocalDirectoryDevice(FolderDevice):
-    """Has a small ballast while the data is smaller than a whole one, which would be most of the directory's size."""
+    """The device of a local directory. Its ballast stays small while a full one would exceed the data."""
 
     def _is_small(self) -> bool:
         size = 0
@@ -174,7 +174,7 @@ class Reserve:
         self.space = DiskSpace(0, 0)
         self.reusable_bytes = 0
         self.compaction_bytes = 0
-        """Kept from Sets and copies in addition to the reserve, but not from deletes."""
+        """Space kept from Sets and snapshot transfers in addition to the reserve, but not from deletes."""
         self.is_short = False
         self.unchecked_bytes = 0
         """What the node may have used of the device since `space` was read."""
@@ -189,7 +189,7 @@ class Reserve:
         return reserve_in_bytes(self._reserve_bytes, self.space.total_bytes)
 
     def keep_for(self, compactions: CompactionSpace, space: DiskSpace) -> None:
-        """Stop the writes while lagging compactions still fit. Once they don't, deletes free no space.
+        """Keep space for lagging compactions, so that writes stop while these still fit. Later, deletes free no space.
 
         A reserve below their usual need lets them pause anyway, so keeping more would only shrink a small disk.
         """
@@ -210,7 +210,7 @@ class Reserve:
         return False
 
     def would_admit_alone(self, stored_bytes: int) -> bool:
-        """As `admits`, if nothing else had been written since the last check."""
+        """Whether `admits` would be true if nothing else had been written since the last check."""
         return stored_bytes * DISK_FACTOR <= self._above_half_bytes
 
     @property
@@ -261,7 +261,7 @@ class Reserve:
 
 
 class Reservation:
-    """The space of one running copy. It is kept from other copies, but not from clients: they come first.
+    """The space of one running snapshot transfer (*copy*). It is kept from other copies, but clients come first.
 
     Rows that replace at least as many may go down to the reserve. They are also accepted on a disk that is full
     already, where clients have no room to lose, but must leave a quarter of the reserve on the device. An engine that
@@ -298,7 +298,7 @@ class Reservation:
         self._hold(max(0, self._left_bytes - self._size_in_files(row_bytes)))
 
     def use_again(self, row_bytes: int) -> None:
-        """As `use`, for rows that have changed behind the walk. The rows ahead of it still need all that is left."""
+        """Count changed rows that are sent again. They leave the reservation as it is. Raises NoRoom."""
         reserve = self._reserve
         size = self._size_in_files(row_bytes)
         if self._may_use_reserve:  # a copy can write the whole reserve while one check of the device is late
@@ -341,7 +341,7 @@ class DiskSpaceChanged:
 
 @dataclass(frozen=True, slots=True)
 class DiskRoomMeasured:
-    """Follows each check that finds the free space below the reserve."""
+    """The remaining room, published after each check that finds the free space below the reserve."""
 
     room: DiskRoom
 
@@ -379,13 +379,13 @@ class DiskSpaceMonitor:
         self._checking = asyncio.Lock()
 
     async def run(self) -> None:
-        """Run until cancelled. Raises EngineFailed, and OSError if the folder is gone."""
+        """Run until cancelled. Raises EngineFailed, and OSError if the directory is gone."""
         while True:
             await self._check()
             await self._clock.sleep(CHECK_INTERVAL_S)
 
     async def run_early_checks(self) -> None:
-        """As `run`, for the checks that the reserve asks for."""
+        """Run the checks that the reserve asks for, until cancelled. Raises like `run`."""
         while True:
             await self.reserve.is_check_due.wait()
             await self._check()

@@ -1,4 +1,4 @@
-"""The data folder of a node: a lock against a second process, and the identity of the node.
+"""The data directory of a node: a lock against a second process, and the identity of the node.
 
 See docs/internals/formats.md.
 """
@@ -48,14 +48,14 @@ class Identity:
     Before that it has served nothing. If its engine is lost then, a new node takes its place.
     """
     left: bool = False
-    """Whether the cluster has removed this node. The next start on the folder creates a new node."""
+    """Whether the cluster has removed this node. The next start on the directory creates a new node."""
     former: str = ""
-    """The node id of the removed node that had this folder before.
+    """The node id of the removed node that had this directory before.
 
     Such a node joins a cluster, and never creates one.
     """
     format: int = FORMAT_MIN
-    """The storage format of everything in the folder. Releases refuse a format that they don't know."""
+    """The storage format of everything in the directory. Releases refuse a format that they don't know."""
 
 
 OPTIONAL_FIELDS = frozenset({"cluster_id", "formed", "left", "former"})
@@ -73,7 +73,7 @@ def random_node_id() -> str:
 
 
 def read_identity(folder: Path) -> Identity | None:
-    """As `DataFolder.identity`, without creating or locking the folder."""
+    """Read the identity without creating or locking the directory. None if there is none. Raises FolderError."""
     path = folder / IDENTITY_FILE
     try:
         return parse_identity(path.read_bytes())
@@ -88,9 +88,9 @@ def read_identity(folder: Path) -> Identity | None:
 
 
 class DataFolder:
-    """The folder of one node, created if necessary, and locked until `close`.
+    """The directory of one node, created if necessary, and locked until `close`.
 
-    Raises FolderError if the folder can't be created, read, written or locked.
+    Raises FolderError if the directory can't be created, read, written or locked.
     """
 
     def __init__(self, path: Path) -> None:
@@ -100,19 +100,19 @@ class DataFolder:
 
     @property
     def engine_path(self) -> Path:
-        """The folder of the engine's files."""
+        """The directory of the engine's files."""
         return self.path / "engine"
 
     def identity(self) -> Identity | None:
-        """The identity in the folder; None if the folder is new. Raises FolderError if it is damaged."""
+        """The identity in the directory; None if the directory is new. Raises FolderError if it is damaged."""
         return read_identity(self.path)
 
     def open_identity(
         self, *, name: str, cluster: str, engine: str, new_node_id: Callable[[], str] = random_node_id
     ) -> Identity:
-        """The identity in the folder. A new folder gets one with generation 0. A changed name is stored.
+        """The identity in the directory. A new directory gets one with generation 0. A changed name is stored.
 
-        Raises FolderError if the folder belongs to another cluster or engine, or has an engine but no identity.
+        Raises FolderError if the directory belongs to another cluster or engine, or has an engine but no identity.
         """
         stored = self.identity()
         if stored is None:
@@ -151,7 +151,7 @@ class DataFolder:
             return stored if saved == stored else self._store(saved)
 
     def pin_level(self, feature_level: int) -> Identity:
-        """Raise the format, so that releases without this feature level refuse the folder. Durable on return."""
+        """Raise the format, so that releases without this feature level refuse the directory. Durable on return."""
         assert feature_level <= FEATURE_LEVEL, "this release could not open the folder again"
         with self._changing:
             stored = self.identity()
@@ -202,11 +202,11 @@ class DataFolder:
         return self._store(replace(stored, node_id=new_node_id(), cluster_id=""))
 
     def close(self) -> None:
-        """Release the folder."""
+        """Release the directory."""
         self._lock.release()
 
     def _check_new(self) -> None:
-        """An engine without an identity has votes and data of an unknown node id."""
+        """Refuse an engine without an identity, because it has votes and data of an unknown node id."""
         if self.engine_path.is_dir() and any(self.engine_path.iterdir()):
             raise FolderError(
                 f"the data directory {self.path} has an engine, but its {IDENTITY_FILE} is missing: restore it, or "
@@ -259,7 +259,7 @@ def _checksum(content: dict[str, Any]) -> str:
 
 
 def other_format_error(folder: Path, version: int) -> FolderError:
-    """The error for a folder whose storage format no node of this version can use."""
+    """The error for a directory whose storage format no node of this version can use."""
     if version == 1:
         return FolderError(
             f"the data directory {folder} has storage format 1: stop all nodes of the cluster, and convert "
@@ -274,7 +274,7 @@ def other_format_error(folder: Path, version: int) -> FolderError:
 
 
 def cluster_id_mismatch(folder: Path, adopted_id: str, engine_id: str) -> FolderError:
-    """The error for an engine of another cluster than its folder."""
+    """The error for an engine of another cluster than its directory."""
     return FolderError(
         f"the data directory {folder} belongs to the cluster with id {adopted_id}, but its engine to that with id "
         f"{engine_id}: if a recovery was interrupted here, apply the recovery plan again (ringhold recover). "

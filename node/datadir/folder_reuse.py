@@ -1,6 +1,6 @@
-"""Creates a new node in the folder of a node that the cluster has removed.
+"""Creates a new node in the directory of a node that the cluster has removed.
 
-The engine of the removed node is renamed and kept for operators. If the process crashes at any step, the folder is
+The engine of the removed node is renamed and kept for operators. If the process crashes at any step, the directory is
 still marked as left, and the next start repeats the steps. See docs/internals/formats.md.
 """
 
@@ -27,7 +27,7 @@ def reuse_folder(
     engine: str,
     new_node_id: Callable[[], str] = random_node_id,
 ) -> Identity | None:
-    """Create a new node if the folder's node was removed. Otherwise return None. Raises FolderError."""
+    """Create a new node if the directory's node was removed. Otherwise return None. Raises FolderError."""
     removed = folder.identity()
     if removed is None or not removed.left:
         return None
@@ -49,7 +49,7 @@ def reuse_folder(
 def archive_engine(folder: DataFolder, removed: Identity) -> None:
     """Rename the engine of the removed node. Deletes engines that were kept earlier. Idempotent. Raises OSError.
 
-    Earlier ones are deleted first, because the folder may have had several nodes, and their generations overlap.
+    Earlier ones are deleted first, because the directory may have had several nodes, and their generations overlap.
     """
     delete_matching(folder, LOST_PREFIX)
     if folder.engine_path.exists():

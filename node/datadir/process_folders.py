@@ -1,4 +1,4 @@
-"""The data folders of the processes of one machine. See docs/operate/deploy.md, "Use all cores".
+"""The data directories of the processes of one machine. See docs/operate/deploy.md, "Use all cores".
 
 The first process has the data directory itself, so a single node becomes the first of several without moving a file.
 """
@@ -14,7 +14,8 @@ FOLDER_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
 
 
 def process_folder(data_dir: Path, number: int) -> Path:
-    """
+    """The data directory of the process with this number.
+
     >>> [str(process_folder(Path("data"), number)) for number in (1, 2)]
     ['data', 'data/process-2']
     """
@@ -25,7 +26,7 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
     """The nodes of the processes after the first that may hold replicas, by ascending number. Raises FolderError."""
     try:
         names = [FOLDER_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
-    except (FileNotFoundError, NotADirectoryError):  # whoever opens the folder reports that
+    except (FileNotFoundError, NotADirectoryError):  # whoever opens the directory reports that
         return {}
     except OSError as error:
         raise folder_error(data_dir, error) from error
@@ -36,7 +37,7 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
 
 
 def member_folders(data_dir: Path) -> Sequence[Path]:
-    """The folders that a data directory stands for in an offline command. Raises FolderError.
+    """The directories that a data directory stands for in an offline command. Raises FolderError.
 
     It stands for itself, unless only further processes have members.
     """

@@ -68,8 +68,8 @@ class SalvageableRecords:
 def find_engine_loss(engine: Engine, synced: StoredPosition | PositionLost, cluster_id: str) -> EngineLoss | None:
     """Whether the engine lacks anything; None if it is complete. Raises EngineFailed.
 
-    `synced` is the content of the position file, `cluster_id` the cluster of the folder's identity (may be empty). The
-    position file is written before the first batch. If it is missing, it was deleted, or the folder was put together
+    `synced` is the content of the position file, `cluster_id` the cluster in the identity file (may be empty). The
+    position file is written before the first batch. If it is missing, it was deleted, or the directory was put together
     from several. The last batches may then be missing, and a single lost vote can violate consistency, so this is a
     loss.
     """
@@ -85,7 +85,7 @@ def find_engine_loss(engine: Engine, synced: StoredPosition | PositionLost, clus
 
 
 def _check_unnumbered(engine: Engine, synced: StoredPosition | PositionLost, cluster_id: str) -> EngineLoss | None:
-    """An engine without numbered batches must be new and empty."""
+    """Check an engine without numbered batches, which must be new and empty."""
     if engine.scan(*ALL_KEYS, limit=1):
         return EngineLoss("its batches have no numbers, so the last ones may be missing")
     synced_batches = synced.position.sequence if isinstance(synced, StoredPosition) else 0
@@ -123,13 +123,13 @@ def _find_missing_records(engine: Engine, cluster_id: str) -> EngineLoss | None:
 
 @dataclass(frozen=True, slots=True)
 class EngineOpener:
-    """Opens the engine of a data folder, and replaces it with an empty one if it is not complete.
+    """Opens the engine of a data directory, and replaces it with an empty one if it is not complete.
 
-    If the engine is lost before the node's cluster is formed, the folder gets the identity of a new node.
+    If the engine is lost before the node's cluster is formed, the directory gets the identity of a new node.
 
-    `seeds` are the addresses of other nodes. `open_engine` opens the engine in a folder. `random_bits(count)` makes
+    `seeds` are the addresses of other nodes. `open_engine` opens the engine in a directory. `random_bits(count)` makes
     engine ids unique. `needs_new_engine_id` is true if the other nodes know a later generation of this node than the
-    folder does. The engine then gets an id of the present generation.
+    directory does. The engine then gets an id of the present generation.
     """
 
     folder: DataFolder
@@ -151,7 +151,7 @@ class EngineOpener:
             self._replace(engine, loss)
             engine = self.open_engine(self.folder.engine_path)
         elif isinstance(synced, PositionLost):
-            self._create_position_file()  # the folder is new
+            self._create_position_file()  # the directory is new
         elif synced.damaged_slots:
             self.log("position_file_repaired", path=str(self._position_path))
         if self.needs_new_engine_id and engine is not None and loss is None:
@@ -246,7 +246,7 @@ class EngineOpener:
         return archive
 
     def _create_rebuilt_engine(self, loss: EngineLoss, salvaged: SalvageableRecords) -> None:
-        """The new engine gets the known members, so that the node finds the cluster without seeds."""
+        """Create the new engine with the known members, so that the node finds the cluster without seeds."""
         make_folder(self.folder.engine_path)
         identity = self.identity
         record = RebuiltEngine(identity.cluster_id, identity.generation, loss.reason, loss.batches_lost)
@@ -263,7 +263,7 @@ def count_sole_groups(topology: Topology | None, node_id: str) -> int:
 
 
 def read_salvageable(engine: Engine | None) -> SalvageableRecords:
-    """Unreadable records are left out."""
+    """Read what a lost engine still has. Unreadable records are left out."""
     if engine is None:
         return SalvageableRecords()
     return SalvageableRecords(_read_topology(engine), _read_members(engine), _is_empty(engine))

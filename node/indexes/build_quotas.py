@@ -1,6 +1,6 @@
 """Keeps the build of an index within the quotas.
 
-The entries of a build can take many times the space of their records, and come faster than the sums follow.
+The entries of a build can take many times the space of their records, and grow faster than the usage sums follow.
 
 Each node therefore counts what its builds add, and refreshes the sums when that reaches its share: the remaining quota
 divided by the number of nodes. Builds exceed a quota by at most one record's entries per node, plus the shares that
@@ -27,7 +27,7 @@ from ..statemachine.sizes import sizes_of
 
 
 class Sums(Protocol):
-    """See admin/quota_sums.py."""
+    """The cluster's usage under each quota (admin/quota_sums.py)."""
 
     quotas: tuple[Quota, ...]
 
@@ -38,7 +38,7 @@ class Sums(Protocol):
 
 @dataclass(slots=True)
 class BuildRoom:
-    """What a step may add. `added` is what this node's builds have added by prefix, since they last had it summed."""
+    """The quota that a step may use. `added` is what this node's builds have added by prefix since the last refresh."""
 
     shares: dict[Quota, float] = field(default_factory=dict)
     added: Counter[bytes] = field(default_factory=Counter)
@@ -59,7 +59,7 @@ class BuildRoom:
 
 
 class BuildQuotas:
-    """A standby builds what its source has, whatever its quotas. `read_mode` takes a deadline."""
+    """Applies quotas to builds, except in a standby, which must follow its source. `read_mode` takes a deadline."""
 
     def __init__(
         self, *, context: NodeContext, sums: Sums, read_mode: Callable[[float], Awaitable[ClusterMode]]
@@ -74,13 +74,13 @@ class BuildQuotas:
         return bool(self._sums.quotas)
 
     async def check(self, user: Permissions | None, prefix: bytes, deadline: float) -> None:
-        """Whether a build may begin. Raises QuotaExceeded, or another RingholdError."""
+        """Check that a build may begin. Raises QuotaExceeded, or another RingholdError."""
         full = [quota for quota, share in self._shares(user, prefix).items() if share <= 0]
         if full and (await self._read_mode(deadline)).kind != ClusterMode.KIND_STANDBY:
             raise build_refused(full[0])
 
     async def sum_if_spent(self) -> None:
-        """Call it between two steps, when the first is applied."""
+        """Refresh the sums if this node has used its share. Call it between steps, once the last one is applied."""
         if self._room.is_spent:
             await self._sums.refresh(0)
             self._room = BuildRoom()
@@ -96,7 +96,7 @@ class BuildQuotas:
 
 
 def user_named(name: str, topology: Topology) -> Permissions | None:
-    """None stands for a cluster without users. A user who was removed has no rights."""
+    """The permissions of a user; None in a cluster without users. A user who was removed has no permissions."""
     return topology.access.permissions().get(name, permissions_of(name, ())) if name else None
 
 
@@ -105,7 +105,10 @@ def build_refused(full: Quota) -> RingholdError:
 
 
 def forbids_build(full: Quota, user: Permissions | None, prefix: bytes) -> bool:
-    """A shorter prefix is no way around a quota. But one tenant must not keep the operator from indexing all keys."""
+    """Whether a quota limits a build. A shorter prefix does not evade it, unless the user may set that quota.
+
+    One tenant must not keep the operator from indexing all keys.
+    """
     if prefix.startswith(full.prefix):
         return True
     return full.prefix.startswith(prefix) and user is not None and not user.allows(Right.QUOTA, full.prefix)

@@ -50,7 +50,7 @@ STEP_RECORDS_MAX = 256
 STEP_BYTES_MAX = 256 * KIB
 """What a step reads. Raising them saves commits, and delays the commands of clients for longer."""
 SMALL_STEP_RECORDS_MAX = 64
-"""While clients write, because their commands wait behind a step on every replica. Also for replicas of earlier
+"""The limit while clients write, whose commands wait behind a step on every replica. Also for replicas of earlier
 releases, which apply steps more slowly, and for claims, which must fit into one command."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
@@ -64,7 +64,7 @@ DUPLICATE_PROBLEM = "another record has the same value"
 
 
 class IndexBuilder:
-    """Has a task only while there is work. `records` counts those that its steps have passed."""
+    """Runs this node's builds, in a task that exists only while there is work. `records` counts the examined ones."""
 
     def __init__(
         self, *, context: NodeContext, replication: Replication, submitter: Submitter, quotas: BuildQuotas
@@ -114,7 +114,7 @@ class IndexBuilder:
         return bool(state.catalog_stamp) and (state.survey != DONE or lacks_nesting)
 
     async def _run(self) -> None:
-        """Staying in the same partitions, each step tells the followers that the last is committed."""
+        """Take rounds until all is done. They stay in the same partitions, so each step announces the last commit."""
         self._schedule = BuildSchedule()
         while self._unfinished:
             await self._context.clock.sleep(await self._take_round())
@@ -139,7 +139,7 @@ class IndexBuilder:
         return min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX / factor)
 
     async def _advance(self, group: int) -> bool:
-        """Returns whether the group has taken a step."""
+        """Take a step of a build or a survey in a group. Returns whether it has taken one."""
         try:
             if await self._take_step(group) or await self._take_survey_step(group):
                 return True
@@ -149,7 +149,7 @@ class IndexBuilder:
         return False
 
     async def _take_step(self, group: int) -> bool:
-        """False if there is nothing to do here."""
+        """Take the next step of a build or a drop. False if there is nothing to do here."""
         await self._quotas.sum_if_spent()
         if not self._has_work(group):
             return False
@@ -189,7 +189,7 @@ class IndexBuilder:
         return STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX
 
     async def _claim(self, group: int, step: IndexStep) -> None:
-        """Steps shrink after a failure, as batches do: on slow nodes a full one might never finish in time."""
+        """Claim a step's unique entries. Steps shrink after a failure: on slow nodes a full one might never finish."""
         timeout_s = CLAIMING_S_MAX * self._context.settings.timeout_factor
         try:
             await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
@@ -199,7 +199,7 @@ class IndexBuilder:
         self._claimed_records_max = min(ceil(self._claimed_records_max * RECOVERY_GROWTH), SMALL_STEP_RECORDS_MAX)
 
     async def _take_survey_step(self, group: int) -> bool:
-        """False if there is nothing to do here."""
+        """Take the next step of a survey. False if there is nothing to do here."""
         if not self._needs_survey(group):
             return False
         engine, machine = self._context.engine, self._groups.state_machine(group)
@@ -232,7 +232,7 @@ class IndexBuilder:
         return True
 
     def _repair(self, group: int, error: Damaged) -> None:
-        """Raises NO_HEALTHY_REPLICA for the only copy, which the scrub reports."""
+        """Have a damaged replica rebuilt. Raises NO_HEALTHY_REPLICA for the only copy, which the scrub reports."""
         if not self._replication.replica_set.rebuild_from_peers(group, f"a row is damaged: {error}"):
             raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error
 
@@ -279,7 +279,7 @@ def _takes_claims(index: LocalIndex) -> bool:
 
 
 def _stored_bytes(step: IndexStep, command: bytes) -> int:
-    """About its `Cost.stored`: an entry is stored in the log, in its record, and in an index row with the key."""
+    """Estimate a step's `Cost.stored`: an entry is stored in the log, its record, and an index row with the key."""
     further_entries = command.count(keyspace.END) // 2 - len(step.records)
     if further_entries <= 0:
         return 3 * len(command)

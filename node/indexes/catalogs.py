@@ -30,7 +30,7 @@ from .builder import IndexBuilder, is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
 REMOVED_AT_ONCE = 16
-"""Expired records with entries under a requested name. Their rows are read without a pause (P8)."""
+"""The expired records to remove with entries under a requested name. Their rows are read without a pause (P8)."""
 
 
 class Catalogs:
@@ -97,7 +97,7 @@ class Catalogs:
         return copies
 
     async def _ask_all(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, CatalogReply]:
-        """All groups are asked even if one fails, so that it does not hold up the others."""
+        """Ask all groups, even if one fails, so that it does not hold up the others."""
         asked, replies, errors = list(groups), {}, []
         for start in range(0, len(asked), GROUPS_AT_ONCE):
             some = asked[start : start + GROUPS_AT_ONCE]
@@ -154,7 +154,7 @@ class Catalogs:
         return CatalogReply(catalog=stored, has_entries=key is not None, key_with_entry=key)
 
     async def _wait_for_turn(self, group: int) -> None:
-        """The requests for all partitions come at once, so large catalogs take turns. Raises NotLeader and Damaged."""
+        """Let large catalogs take turns, because all partitions are asked at once. Raises NotLeader and Damaged."""
         groups = self._router.groups
         machine = groups.state_machine(group) if groups.is_leader(group) else None
         if not isinstance(machine, RecordStateMachine):
@@ -165,7 +165,7 @@ class Catalogs:
                 raise self._replica_set.not_leader(group)
 
     async def _live_key_with_entry(self, group: int, name: str) -> bytes | None:
-        """Removes the expired records that come before it. Raises NotLeader and Damaged."""
+        """The first live key with an entry under a name. Removes expired ones before it. Raises NotLeader, Damaged."""
         context, router = self._context, self._router
         while True:
             unfinished = await router.groups.wait_for_index_rows([group])
@@ -179,7 +179,7 @@ class Catalogs:
             await remove_expired(keys, group, context, router)
 
     def _command(self, request: CatalogRequest) -> bytes:
-        """A command that a replica can't read would stop it (P11)."""
+        """Check a catalog and build its command, because a replica would stop at one that it can't read (P11)."""
         try:
             self.check_enabled()
         except RingholdError as error:  # the sender has learned of the level first, and tries again

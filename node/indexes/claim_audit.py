@@ -27,13 +27,13 @@ from ..transactions.coordinator import Coordinator
 
 STEP_S_MAX = 3.0
 INDEX_WORK = 512
-"""Of looking for the first entry of an index."""
+"""The work of looking for the first entry of an index."""
 
 RECHECK_S = 5.0
 """How soon `health` notices that a duplicate is corrected. Each check costs a small transaction."""
 
 PAGE_PAUSE_S = 0.02
-"""Between two pages of the search for the next duplicate, which no scrub throttles."""
+"""The pause between two pages of the search for the next duplicate, which no scrub throttles."""
 ENTRIES_MAX = 64
 """The entries in one request, each of which costs one read of the engine."""
 
@@ -52,7 +52,7 @@ class ClaimLookup:
         self._router = router
 
     async def doubtful(self, held: Sequence[HeldEntry], deadline: float) -> list[HeldEntry]:
-        """Those entries whose claims do not name exactly their records. Raises Unavailable."""
+        """The entries whose claims do not name exactly their records. Raises Unavailable."""
         partitions = self._context.topology_store.topology.partitions
         by_group = self._unconfirmed_here(held, [group_of_claim(entry, partitions) for entry, _ in held])
         if not by_group:

@@ -1,7 +1,7 @@
 """Finds the void claims in the partitions that this node leads, and has them removed (P16).
 
-What it reads is only a hint: the attempt that removes a key from a claim probes its record under a lock. See
-docs/internals/indexes.md.
+A claim is *void* if a record that it names no longer has the value. What the collector reads is only a hint: the
+attempt that removes a key from a claim probes its record under a lock. See docs/internals/indexes.md.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ STEP_S_MAX = 3.0
 
 
 class ClaimCollector:
-    """Has a task only while this node leads a partition with claims. `examined` and `suspected` count claims."""
+    """Collects void claims, while this node leads a partition with claims. `examined` and `suspected` count claims."""
 
     def __init__(
         self, *, context: NodeContext, router: Router, coordinator: Coordinator, replica_set: ReplicaSet
@@ -107,7 +107,7 @@ class ClaimCollector:
                 break
 
     def _observe_idle_s(self) -> float:
-        """For how long the calls of this method have seen no change of records or claims."""
+        """The seconds since a call of this method last saw a change of records or claims."""
         now = self._context.clock.now()
         contents = [(each.state.revision, each.state.claims) for each in self._replica_set.state_machines.values()]
         if contents != self._contents:

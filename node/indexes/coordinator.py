@@ -24,7 +24,7 @@ SETTLED_INTERVAL_S = 30.0
 
 
 class CatalogCoordinator:
-    """Has a task only on the leader of the system group, and only if an index was ever declared."""
+    """Spreads the catalog. Its task runs only on the system group's leader, and only if an index was ever declared."""
 
     def __init__(self, *, context: NodeContext, groups: Groups, catalogs: Catalogs) -> None:
         self._context = context
@@ -38,13 +38,13 @@ class CatalogCoordinator:
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
     def wake(self) -> None:
-        """The leader or the state of the system group has changed."""
+        """Start the task if needed, after the leader or the state of the system group has changed."""
         if not self._is_running and self._catalogs_adopted():
             self._is_running = True
             self._context.supervisor.spawn("catalog_coordinator", self._run())
 
     def _catalogs_adopted(self) -> int:
-        """0 unless this node leads the system group."""
+        """The number of catalogs that the system group has adopted; 0 unless this node leads it."""
         groups = self._groups
         return groups.state_machine(SYSTEM_GROUP).state.catalogs_adopted if groups.is_leader(SYSTEM_GROUP) else 0
 
@@ -102,7 +102,7 @@ class CatalogCoordinator:
 
 
 def outlines_of(copies: Iterable[CatalogCopy]) -> list[Outline]:
-    """The distinct ones, which are few."""
+    """The distinct outlines of the partitions' catalogs, which are few."""
     return list({copy.outline: None for copy in copies})
 
 

@@ -1,4 +1,4 @@
-"""Gives the definition in a request its version of the rules, which most requests leave to the cluster."""
+"""Parses the index definition in a request, and chooses the version of its *rules*: how it turns JSON into entries."""
 
 from dataclasses import replace
 
@@ -22,14 +22,14 @@ from ..statemachine.levels import check_notation_enabled, not_enabled
 
 
 def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
-    """Raises InvalidRequest, also for a filter in the place where a node of version 0.2.0 would ignore it."""
+    """The definition in a request. Raises InvalidRequest, also for a filter where a node of 0.2.0 would ignore it."""
     if request.definition.filter or (request.HasField("definition") and request.HasField("partial_definition")):
         raise invalid_definition("send a definition with a filter as `partial_definition`, in place of `definition`")
     return requested_definition(request)
 
 
 def parse_requested(sent: indexes_pb2.IndexDefinition, rules_max: int = SIGNED_RULES) -> IndexDefinition:
-    """Checks what does not depend on the cluster. Raises InvalidRequest."""
+    """Parse a definition, with the checks that do not depend on the cluster. Raises InvalidRequest."""
     has_signs = rules_max >= SIGNED_RULES and any(map(needs_sign, sent.fields[:FIELDS_MAX]))
     rules = sent.rules or (SIGNED_RULES if has_signs else LATEST_RULES)
     parsed = IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, rules, sent.filter)
@@ -78,7 +78,7 @@ def new_definition(
 
 
 def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules_max: int = SIGNED_RULES) -> bool:
-    """Whether a request repeats an existing definition. A program does that at each start, also after an upgrade."""
+    """Whether a request repeats an existing definition. Applications do that at each start, even after an upgrade."""
     has_rules = sent.rules in (0, existing.rules, min(existing.rules, rules_max))
     if existing.has_signed_name_among(sent.fields):
         rules_max = POSITION_RULES
@@ -88,7 +88,7 @@ def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules
 def asks_for_successor(
     sent: indexes_pb2.IndexDefinition, successor: IndexDefinition, rules_max: int = SIGNED_RULES
 ) -> bool:
-    """A rebuild is how an index gets new transitions of its zone, so here they count."""
+    """Whether a request repeats a successor's definition, including its zones' transitions, which a rebuild renews."""
     wanted = parse_requested(sent, rules_max)
     return _compared(wanted) == _compared(successor) and not have_other_transitions(wanted.texts, successor.texts)
 

@@ -24,19 +24,19 @@ from .successors import current_entry, entries_by_name
 
 
 def manages(user: Permissions, entry: CatalogEntry) -> bool:
-    """Whether the user may drop the index and build it again. Release 0.2.0 asked no more of who created one."""
+    """Whether the user may drop the index and build it again. Release 0.2.0 required no more to create one."""
     return user.allows(Right.INDEX, entry.name.encode()) and user.allows(Right.READ, entry.prefix)
 
 
 def may_see(user: Permissions, entry: CatalogEntry) -> bool:
-    """Whether the user has a right for the name of the index, or may write any key that it covers."""
+    """Whether the user has a permission for the name of the index, or may write any key that it covers."""
     if any(user.allows(right, entry.name.encode()) for right in (Right.QUERY, Right.INDEX)):
         return True
     return any(each.startswith(entry.prefix) or entry.prefix.startswith(each) for each in user.prefixes[Right.WRITE])
 
 
 def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, catalog: Catalog, level: int) -> None:
-    """Raises ChangeRefused if the catalog has no room for a new index, or for what a successor needs beyond its name's.
+    """Check that the catalog has room for a new index, or for a successor's extra size. Raises ChangeRefused.
 
     Large definitions count several times only from the level on which a cluster has room for many.
     """
@@ -68,7 +68,7 @@ def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, cata
 
 
 def check_may_constrain(user: Permissions | None, prefix: bytes) -> None:
-    """Raises AccessDenied unless the user may write the prefix."""
+    """Check that the user may write the prefix, since an index can refuse writes there. Raises AccessDenied."""
     if user is not None and not user.allows(Right.WRITE, prefix):
         message = (
             f"an index can refuse writes, so user {user.user} needs the permission {Right.WRITE} {format_key(prefix)}"
@@ -77,14 +77,14 @@ def check_may_constrain(user: Permissions | None, prefix: bytes) -> None:
 
 
 def check_reads_all(user: Permissions | None, prefix: bytes) -> None:
-    """Raises AccessDenied. The message does not show the prefix of an index to somebody who may not see it."""
+    """Check that the user may read the prefix. Raises AccessDenied, whose message does not reveal the prefix."""
     if user is not None and not user.allows(Right.READ, prefix):
         message = f"user {user.user} does not have the permission {Right.READ} for all keys of the index"
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
 
 
 def check_room_for_successor(user: Permissions | None, catalog: Catalog) -> None:
-    """Raises ChangeRefused. Successors have their own limit, so a cluster with the most indexes can still rebuild."""
+    """Check the limit of rebuilds. It is separate, so a full catalog can still rebuild. Raises ChangeRefused."""
     rebuilt = {name: its for name, its in entries_by_name(catalog).items() if len(its.entries) > 1}
     others = [entry for name, its in rebuilt.items() for entry in its.entries if entry != current_entry(its, name)]
     free = REBUILDS_MAX - len(others)
@@ -98,7 +98,7 @@ def check_room_for_successor(user: Permissions | None, catalog: Catalog) -> None
 
 
 def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybody: Iterable[Permissions]) -> None:
-    """Raises AccessDenied. `entry` is None if no index has the name."""
+    """Check that the user may drop an index. `entry` is None if no index has the name. Raises AccessDenied."""
     if entry is not None and _is_imposed_on(user, entry, everybody):
         return
     if not user.allows(Right.INDEX, name.encode()):

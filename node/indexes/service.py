@@ -59,7 +59,7 @@ from .successors import changed_definition, current_entry, drop_entries, entries
 
 FAILURES_SHOWN_MAX = 10
 PART_WORK = 32
-"""Of describing one index in one partition."""
+"""The work of describing one index in one partition."""
 
 PARTIAL_MARK = "(partial) "
 """Version 0.2.0 compares only the fields, and would rely on a partial index to find and to constrain all records."""
@@ -77,7 +77,7 @@ PROBE_S_MAX = 1.0
 
 
 class IndexService:
-    """Builds the parts of this package, and has the handlers. They raise RingholdError."""
+    """Wires the parts of this package together, and handles the requests. The handlers raise RingholdError."""
 
     def __init__(
         self,
@@ -175,8 +175,8 @@ class IndexService:
     ) -> pb2.DeclaredIndex:
         """The index when its build has ended, or as it is after a while. Raises ChangeRefused if it is dropped.
 
-        A program may poll a build by creating the index again. Each such call starts a failed build again, so only the
-        call itself can show the program that the build fails.
+        An application may poll a build by creating the index again. Each such call restarts a failed build, so only the
+        call itself can show the application that the build fails.
         """
         clock = self._context.clock
         until = clock.now() + min(RETRY_WAIT_S_MAX, (deadline - clock.now()) / 2)
@@ -317,7 +317,7 @@ class IndexService:
 
 
 def check_new_name(name: str, rules: int, catalog: Catalog) -> None:
-    """0.2.0 reserved no names, and the indexes of its backups must come back."""
+    """Refuse a reserved name, unless it may be from a backup of 0.2.0, which reserved none."""
     if rules != FIRST_RULES or name in map(stored_name, catalog.entries):
         check_not_reserved(name)
 
@@ -353,7 +353,7 @@ def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> Ri
 
 
 def defer_failure(described: pb2.DeclaredIndex, copies: Sequence[CatalogCopy]) -> None:
-    """A failed index rejects no write, so it is listed as building until all partitions know of the failure.
+    """List a failed index as building until all partitions know of the failure, since only then it rejects no write.
 
     They may not know yet if the listing ran out of time to reconcile them.
     """

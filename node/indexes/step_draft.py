@@ -28,7 +28,7 @@ ADDED_BYTES_MAX = 64 * KIB
 """A step ends when its keys and entries have this size. Raising it delays the commands of clients for longer."""
 
 PROBLEMS_MAX = 64
-"""These records may all have expired, and one command must be able to remove them."""
+"""The failed records in a step. They may all have expired, and one command must be able to remove them."""
 
 _EXPIRING = EXPIRING_ROW[0]
 
@@ -96,7 +96,7 @@ class StepDraft:
         return self._gaps is not None and bool(self._gaps.indexes_with_gap(NO_INDEXES + value))
 
     def _add_change(self, key: bytes, version: int, old: bytes, new: bytes) -> None:
-        """`old` and `new` are the record's entry lists in this index."""
+        """Add a record to the step if its entries change. `old` and `new` are its entry lists in this index."""
         self._cost.work += (old + new).count(END) // 2 * (len(key) + ROW_WORK + DECODED_ENTRY_WORK)
         if new == old:
             return
@@ -116,7 +116,7 @@ class StepDraft:
         self._is_full |= self._problems >= PROBLEMS_MAX
 
     def _count_without_entry(self, value: bytes) -> Sliced[None]:
-        """It is normal that no record matches the filter of a partial index, so those are counted separately."""
+        """Count a record without an entry. Those that a partial index filters out are normal, and counted apart."""
         if self._definition.filter is None or (yield from self._definition.filter.matches_sliced(value)):
             self._step.records_without_entries += 1
         else:
@@ -124,7 +124,7 @@ class StepDraft:
 
 
 def _derived_entries(entry_list: bytes) -> list[tuple[str, bytes]]:
-    """Raises Damaged."""
+    """Decode the derived entries of an entry list. Raises Damaged."""
     try:
         return decode_indexes(with_derived(NO_INDEXES, entry_list), DERIVED)
     except ValueError as error:

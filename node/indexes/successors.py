@@ -22,7 +22,7 @@ def entries_by_name(catalog: Catalog) -> dict[str, Catalog]:
 
 
 def current_entry(catalog: Catalog, name: str) -> CatalogEntry | None:
-    """The index that queries of the name use. If that is dropped, one of those that still occupy the name."""
+    """The index that queries of the name use. If it is dropped, one of the entries that still occupy the name."""
     entries = [each for each in catalog.entries if each.name == name]
     return min(entries, key=lambda each: (each.is_successor and not each.is_dropped, each.is_dropped), default=None)
 
@@ -39,7 +39,7 @@ def drop_entries(catalog: Catalog, name: str) -> None:
 
 
 def changed_definition(current: CatalogEntry, request: indexes_pb2.RebuildIndexRequest) -> indexes_pb2.IndexDefinition:
-    """What a request leaves out stays as it is, so that a change of the fields can't end a constraint by accident."""
+    """The definition after a rebuild. What the request omits stays, so that no constraint ends by accident."""
     return indexes_pb2.IndexDefinition(
         name=current.name,
         prefix=request.prefix if request.HasField("prefix") else current.prefix,

@@ -1,6 +1,6 @@
 """Finds the array fields and nested arrays in records from earlier feature levels (statemachine/array_fields.py).
 
-A step may be made of outdated rows: whatever has been written since the survey began was noted by its write.
+A step of this *survey* may be made of outdated rows, because every write since the survey began has noted its own.
 """
 
 from ...api._internal.slicing import WORK_PER_SLICE, Sliced, per_slice
@@ -31,7 +31,7 @@ def next_survey_step(
     covers_nesting: bool = False,
     covers_arrays: bool = True,
 ) -> Sliced[SurveyStep]:
-    """It reads only the keys that some index is on. Raises Damaged."""
+    """The step of a survey from `position` on. It reads only the keys that some index covers. Raises Damaged."""
     found: set[int] = set()
     nested: set[int] = set()
 

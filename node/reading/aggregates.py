@@ -1,4 +1,4 @@
-"""Adds up the records of some groups of one node, for one page of an aggregate. See docs/internals/query-execution.md.
+"""Computes one page of an aggregate over some groups of one node. See docs/internals/query-execution.md.
 
 A group is read in the order of its keys, also if an index finds the records. A key can't move, so a record counts once
 however many entries it has, and however they change between two pages.
@@ -40,10 +40,10 @@ BYTES_PER_BATCH = 64 * KIB
 RECORD_WORK = 256
 ENTRY_WORK = 64
 SEEK_WORK = 2 * KIB
-"""Work is counted in bytes that are parsed. A record, an index entry and the start of a range add so many."""
+"""Work is counted in bytes that are parsed. A record, an index entry and the start of a range add this much."""
 
 COPIES_PER_PARSE = 4
-"""So many bytes of a row are read and verified in the time that one is parsed."""
+"""This many bytes of a row are read and verified in the time that one is parsed."""
 
 WORK_PER_PAGE_MAX = 64 * MIB
 
@@ -51,7 +51,7 @@ KEYS_BYTES_MAX = 2 * MIB
 """The keys that an index gives for one group. If it has more, or more than a page has records, the group is scanned."""
 
 ENTRIES_PER_RECORD = 8
-"""So many index entries are read in the time of one record."""
+"""This many index entries are read in the time of one record."""
 
 _stored_value = itemgetter(1)
 
@@ -77,7 +77,7 @@ def aggregate_in_slices(
 
 
 class AggregatePage:
-    """`cost` has the work that its generators have yielded so far."""
+    """Computes one page of an aggregate. `cost` has the work that its generators have yielded so far."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
         assert spec.result.aggregate is not None
@@ -118,7 +118,7 @@ class AggregatePage:
         return self.cost.work >= WORK_PER_PAGE_MAX or (self._examined >= self._examined_min and self._is_late())
 
     def _add_group(self, group: int) -> Sliced[bytes]:
-        """Return the last key that was added, if the group may have more; else b""."""
+        """Aggregate a group. Returns the last key that was added if the group may have more, and otherwise b""."""
         source = self._spec.source
         prefix = self._aggregate.prefix
         bounds = keys_with_prefix(prefix) if prefix or source.index else source.bounds  # a count may have a key range
@@ -139,7 +139,7 @@ class AggregatePage:
         return covered_until
 
     def _announce(self, group: int, keys: Sequence[bytes] | None, start: int) -> Sliced[None]:
-        """Announce the next batch of the keys that an index has selected."""
+        """Have the next batch of the rows that an index has selected prefetched."""
         if keys and self._spec.announce is not None:
             yield from self._spec.announce([row_key(group, key) for key in keys[start : start + self._next_batch()]])
 

@@ -10,7 +10,7 @@ from .queries import GroupCount, RowsDamaged
 
 
 class CatalogDiffers(Exception):
-    """A group can't answer the query as it was put. Its catalog says why."""
+    """A group's indexes are not those that the query assumes. Its `catalog` shows how they differ."""
 
     def __init__(self, catalog: GroupCatalog) -> None:
         super().__init__("a declared index is not as assumed, or not ready")
@@ -18,21 +18,24 @@ class CatalogDiffers(Exception):
 
 
 def serving_in(catalog: GroupCatalog) -> dict[str, LocalIndex]:
-    """As `Outline.serving`, with the progress of builds."""
+    """The index that each name in a query stands for (`Outline.serving`), with the progress of its build."""
     positions = outline_of(catalog.SerializeToString()).serving
     indexes = catalog.indexes
     return {name: indexes[position] for name, position in positions.items()}
 
 
 def check_assumed(view: EngineView, group: int, spec: QuerySpec) -> None:
-    """Raises CatalogDiffers and RowsDamaged. The catalog is read in the same view as the entries."""
+    """Check the query against the catalog, in the same view as the entries. Raises CatalogDiffers and RowsDamaged."""
     copy = _read_catalog(view, group)
     if not is_as_assumed(copy.outline, spec):
         raise CatalogDiffers(copy.stored)
 
 
 def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
-    """A ready successor passes: a gateway asks for it only after another partition has shown that it serves now."""
+    """Whether the indexes of a query are ready, and are those that the gateway has assumed.
+
+    A ready successor passes: a gateway asks for it only after another partition has shown that it serves now.
+    """
     if 0 < spec.source.outdated_from <= outline.stored.catalog.version:  # the gateway has chosen among other indexes
         return False
     declared = outline.declared
@@ -49,7 +52,7 @@ def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
 
 
 def _index_of(edges: Edges) -> str:
-    """Empty for a condition of a faulty node that names no index."""
+    """The name of a condition's index. Empty if a faulty node has named none."""
     try:
         return split_component(edges[0])[0].decode()
     except ValueError:

@@ -1,7 +1,7 @@
 """Counts the matches of an index in a group that needs several pages, although writes move records in the index.
 
-The order of the index is the quick way, but it holds only while all pages read the same records. The order of keys
-always holds, because a key can't move. A count's *mark* names its way:
+Counting in index order is fast, but correct only while all pages read the same records. Counting in key order is always
+correct, because a key can't move. A count's *mark* names its method, and `last` is where it continues:
 
     BY_INDEX | revision (8) | catalogs adopted (8) | applied index (8)
                    `last` is a pair. Another revision or catalog makes the count begin again.
@@ -69,21 +69,21 @@ APPLIED_INDEX_AT = 17
 
 SORTED_ENTRIES_MAX = 50_000
 SORTED_BYTES_MAX = 4 * MIB
-"""Raising them makes each page dearer, and lowering them has more groups scanned."""
+"""The limits of BY_SORTING. Raising them makes each page costlier; lowering them has more groups scanned."""
 
 SCANNED_BYTES_MAX = 64 * KIB
-"""In one step."""
+"""What BY_SCANNING reads in one step."""
 
 RECORDS_PER_PAGE_MAX = 10_000
 
 
 def have_same_records(mark: bytes, other: bytes) -> bool:
-    """For two marks BY_INDEX of one group, from any of its replicas."""
+    """Whether two BY_INDEX marks of one group, from any of its replicas, stand for the same records."""
     return mark[:APPLIED_INDEX_AT] == other[:APPLIED_INDEX_AT]
 
 
 def count_index(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:
-    """`count_in_slices` with a mark where it stops, and from the progress of the query if it has one."""
+    """Count one page, from the query's progress if it has one. The last count gets a mark if it is incomplete."""
     progress = spec.result.progress
     matching: Matching = partial(matching_entries, view, spec, times)
     is_by_key = progress is not None and not progress.mark.startswith(BY_INDEX)
@@ -161,7 +161,7 @@ class CountByKey:
         return b""
 
     def _add_scanned(self, progress: CountProgress) -> Sliced[bytes]:
-        """Under one prefix of keys after the other, so that no page ends at a key that its user may not read."""
+        """Scan one key prefix after the other, so that no page ends at a key that its user may not read."""
         outer = None
         for each in sorted(common_prefixes(self._spec.test.key_prefixes or [b""], progress.prefix)):
             if outer is None or not each.startswith(outer):
@@ -224,7 +224,7 @@ class CountByKey:
         return next(reversed(records)) if self._is_full() else b""
 
     def _add_sizes(self, records: dict[bytes, list[bytes]]) -> Sliced[bytes]:
-        """As `_add`, for a count of all indexes."""
+        """Add records to a count of all indexes. Returns the last key if the page ends there."""
         entries = [each for of_record in records.values() for each in of_record]
         self._indexes = sum_indexes([*self._indexes, *entry_sizes(self._group, entries)])
         self._examined += len(records)

@@ -44,17 +44,17 @@ from .sieve import Sieve
 
 RECORD_WORK = 128
 KEY_WORK = 32
-"""Work is counted in bytes that are parsed. Reading a record, or only its key, counts as so many more."""
+"""Work is counted in bytes that are parsed. Reading a record, or only its key, counts as this many more."""
 
 CHUNK_ROWS_MIN = 8
 CHUNK_ROWS_MAX = 256
 """The rows that a scan reads of one group at a time. A seek costs as much as testing a few."""
 
 SIEVED_AFTER_MISSES = 8
-"""The sieve makes a match dearer, so it is used only once the misses of a page exceed its matches by so many."""
+"""The sieve makes a match costlier, so it is used only once a page's misses exceed its matches by this many."""
 
 PAIRS_PER_SEEK = 4
-"""After a skip, it reads at most this many pairs per group, which costs about as much as seeking in the groups.
+"""After a skip, a query reads at most this many pairs per group, which costs about as much as seeking in the groups.
 Raising it wastes reads before the next skip. Lowering it wastes seeks where the skips are short."""
 
 Candidate: TypeAlias = tuple[bytes, int, bytes | None]
@@ -95,7 +95,7 @@ class Examination:
         return max(1, min(needed, per_slice(LOOKUP_WORK)))
 
     def promising(self, pairs: list[GroupPair]) -> Sliced[list[GroupPair]]:
-        """Without those whose entry shows that their record does not match."""
+        """Drop the pairs whose index entry already shows that their record does not match."""
         if (may_match := self._spec.test.entries) is None:
             return pairs
         passed = [each for each in pairs if may_match(each[0])]
@@ -171,7 +171,7 @@ class Examination:
         return tested, matches
 
     def _sieved(self, candidates: Sequence[Candidate]) -> Sliced[dict[int, bool] | None]:
-        """Returns `Sieve.candidates`, or None if all need the full test."""
+        """The result of `Sieve.candidates`, or None if all candidates need the full test."""
         self._sieve = self._sieve or Sieve(self._filter)
         rows = [stored or b"" for _, _, stored in candidates]
         if not self._sieve.takes_batch(rows):
@@ -205,7 +205,7 @@ class Examination:
     def matching_keys(
         self, group: int, keys: list[bytes], _tested_bytes: int
     ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
-        """The `Matching` of a count."""
+        """Test the records of stored keys for a count (`Matching`)."""
         skip, work_before = self._spec.source.pair_offset(), self.work
         pairs = yield from self.promising([(key[skip:], group) for key in keys])
         live: list[bytes] = []
@@ -222,14 +222,14 @@ class Examination:
 def filtered_count(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Sliced[NodeCounts]:
-    """`count_in_slices` for a query with a filter."""
+    """Count the matches of a query with a filter, with the limits of `count_in_slices`."""
     return count_in_slices(view, groups, spec, times, Examination(view=view, spec=spec, times=times).matching_keys)
 
 
 def filtered_query(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Sliced[NodeMatches]:
-    """`query_in_slices` for a query with a filter. It ends early after `examined_max` records, or too much work.
+    """Find the first matches of a query with a filter. It ends early after `examined_max` records or too much work.
 
     A full page may claim more matches although there are none: to find the next could take as long as the page.
     """
@@ -355,7 +355,7 @@ def _scan_matches(
 
 
 def _chunk_rows(examination: Examination, spec: QuerySpec, found: int, groups: int) -> int:
-    """The share of one group in the records that are left to test. What it tests beyond that is tested in vain."""
+    """How many rows to test next in one group: its part of those that the page needs. More would be wasted."""
     allowed = max(1, (spec.limits.examined_max - examination.examined) // groups)
     if found >= spec.limits.matches_max:  # the end of the page bounds the range
         return min(CHUNK_ROWS_MAX, allowed)

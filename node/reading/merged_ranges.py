@@ -24,13 +24,13 @@ CHUNK_MAX = 32
 """A range that keeps coming first is read in chunks that double up to this size."""
 
 SEEKS_PER_PAGE_MAX = 50_000
-"""After so many, a page ends early rather than seek in all ranges again."""
+"""After this many seeks, a page ends early rather than seek in all ranges again."""
 
 _pair_of = itemgetter(0)
 
 
 class Strand(NamedTuple):
-    """One range. Its entries begin with `before`, and the rests are within `rests`. Their `order` gives the pairs."""
+    """One of the merged ranges. An entry is `before` and a rest within `rests`; `order` turns a rest into a pair."""
 
     before: bytes
     rests: Bounds
@@ -38,7 +38,7 @@ class Strand(NamedTuple):
 
 
 class Head(NamedTuple):
-    """A pair that was read. Unless `chunk` is 0, its strand must be read on from there, by so many."""
+    """A pair that was read ahead. If it is the last of its strand, `chunk` more must be read next; else that is 0."""
 
     pair: bytes
     group: int
@@ -47,7 +47,7 @@ class Head(NamedTuple):
 
 
 class MergedRanges:
-    """The pairs of one page. It seeks once in each range of each group, and reads on in those that come first."""
+    """A k-way merge for one page. It seeks once in each range of each group, and reads on in those that come first."""
 
     def __init__(self, *, view: EngineView, groups: Sequence[int], spec: QuerySpec) -> None:
         self._reader = SparseRanges(view)
@@ -55,15 +55,15 @@ class MergedRanges:
         self._source = spec.source
         self._first_chunk = min(CHUNK_MAX, 1 + 2 * spec.limits.matches_max // (len(groups) * len(spec.source.ranges)))
         self._heads: list[Head] = []
-        """In ascending order. With their strands they have all pairs up to the horizon."""
+        """The pairs read ahead, in ascending order. With their strands they have all pairs up to `_horizon`."""
         self._horizon = b""
-        """Empty if no head was dropped."""
+        """The pair beyond which heads were dropped. Empty if none was."""
         self._wanted = spec.source.bounds
         self._has_begun = False
         self._last = b""
 
     def next_pairs(self, spec: QuerySpec) -> Sliced[FoundPairs]:
-        """As `first_pairs`, by the test and the limits of `spec`. Each call goes on behind the pairs of the last."""
+        """The next pairs by the test and the limits of `spec`, like `first_pairs`. Each call continues the last one."""
         if not self._has_begun:
             self._has_begun = True
             yield from self._seek_all()

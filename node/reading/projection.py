@@ -26,7 +26,7 @@ Chosen: TypeAlias = dict[str, "Chosen | None"]
 
 
 def chosen_by(paths: Iterable[str]) -> Chosen:
-    """A path includes all longer ones.
+    """The tree of names that the paths choose. A path includes all longer ones.
 
     >>> chosen_by(["a.b", "c.d", "a"])
     {'a': None, 'c': {'d': None}}
@@ -63,7 +63,7 @@ def _project_lax_json(value: bytes, chosen: Chosen) -> Sliced[bytes]:
 
 
 def _project(text: bytes, chosen: Chosen) -> Sliced[bytes]:
-    """An array on the way is kept whole, because cutting each element would not be bounded by the paths (P8)."""
+    """Cut a JSON object. An array on a path is kept whole, because the paths would not bound that work (P8)."""
     members = yield from members_of(text)
     yield len(text) + len(members) * MEMBER_WORK_BYTES
     kept: dict[str, Raw] = {}

@@ -1,8 +1,8 @@
 """Finds the first matches of an index query or a scan in many groups of one node, in the order of their pairs.
 
 All groups are read in one engine view. Each group is scanned in small chunks, only as far as necessary: a page of 100
-matches from 64 groups needs two matches of most groups. The records of a single group need no merge, and are read in
-one pass.
+matches from 64 groups needs two matches of most groups. The records of a single group are read in one pass, without a
+merge. A *pair* is an index value with a record's key, or in a scan only the key.
 """
 
 from bisect import bisect_right
@@ -49,7 +49,7 @@ LARGE_SHARE = 24
 """Groups exceed a share of this size by little, so their second scan is shorter than the first, not longer."""
 
 SPARSE_PAIRS_MAX = 7
-"""A range with at most so many pairs in each group is read together with others."""
+"""A range with at most this many pairs in each group is read together with others."""
 
 SEEK_WORK = 512
 PAIR_WORK = 64
@@ -67,10 +67,10 @@ PAIRS_PER_SEEK = 16
 """A count takes about as long for the start of a range as for this many pairs."""
 
 HELD_BYTES_MAX = 64 * 1024
-"""Of rows that wait to be tested. Each query keeps them in memory while it pauses (P12)."""
+"""The size of the rows that wait to be tested. Each query keeps them in memory while it pauses (P12)."""
 
 READS_PER_PARSE = 2
-"""So many bytes of adjacent rows are read in the time that one is parsed."""
+"""This many bytes of adjacent rows are read in the time that one is parsed."""
 
 BYTES_PER_SCAN = 1024 * 1024
 """One scan of adjacent rows ends at this size, however many it was asked for."""
@@ -92,10 +92,10 @@ RANGES_MAX = 256
 """The combinations of values in a query and its conditions. Each one of the query costs a seek in each group."""
 
 LISTED_RANGES_MAX = 2_500
-"""The same for a planned query whose values no shorter list can stand for, as those of a feed."""
+"""The same limit for a planned query whose list of values can't be shortened, such as the authors of a feed."""
 
 COUNTED_SEEKS_MAX = 16_384
-"""A page of a count begins no further group after so many seeks."""
+"""A page of a count begins no further group after this many seeks."""
 
 INDEX_NAMES_PER_PAGE_MAX = 1_000
 """A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
@@ -277,7 +277,7 @@ def _read_ahead(
 
 
 def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
-    """`query_in_slices` for a scan of one group without expired rows.
+    """Find the first matches of a scan of one group that has no expired rows.
 
     The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
     those of the step before.
@@ -364,7 +364,7 @@ def count_in_slices(
 
 
 def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
-    """The stored ranges of the parts in a group. Of many most are empty, which is found faster for all together."""
+    """The stored ranges of the parts in a group. If there are many, one combined read first drops the empty ones."""
     count = per_slice(SEEK_WORK)
     if len(parts) <= count or not source.index or source.descending or not all(end for _, end in parts):
         return [each for bounds in parts for each in replace(source, bounds=bounds).stored_ranges([group])]
@@ -395,7 +395,7 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
 
 
 def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
-    """`_first_pairs` in all ranges of a query, with those of expired records, for a caller that reads the rows."""
+    """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
     return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
 
 
@@ -471,7 +471,7 @@ def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each q
 def _first_pairs_of_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Sliced[FoundPairs]:
-    """`_first_pairs` for one range after the other. They share all limits of the page."""
+    """Find the first pairs in one range after the other. The ranges share all limits of the page."""
     found: list[GroupPair] = []
     if len(groups) < per_slice(SEEK_WORK) and _takes_each_pair(spec, times):
         found, unread = yield from _pairs_of_sparse_ranges(view, groups, spec)
@@ -511,7 +511,7 @@ def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
 def _pairs_of_sparse_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec
 ) -> Sliced[tuple[list[GroupPair], list[Bounds]]]:
-    """The pairs of the first ranges while these have few, as the values of an `$in` do, and the other ranges."""
+    """Read the first ranges while they have few pairs, as an `$in` does. Returns the pairs and the unread ranges."""
     source = spec.source
     skip = source.pair_offset()
     unread = source.ranges_in_order()

@@ -59,7 +59,7 @@ class FieldCondition:
 
 
 class Sieve:
-    """Serves one page. A condition that rules nothing out moves to the end, because the index has probably met it."""
+    """Pretests one page's records. A condition that rules nothing out moves last, as the index has probably met it."""
 
     def __init__(self, wanted: Filter) -> None:
         self.filter = wanted

@@ -1,4 +1,4 @@
-"""Finds the first keys of many ranges of one index. Where it has fewer entries than that, it reads them all instead.
+"""Finds the first keys of many ranges of one index. If the index is small, one scan replaces the seeks.
 
 A feed of 2,000 authors has 2,000 ranges in each group, also in a group of a hundred posts.
 """
@@ -11,19 +11,19 @@ from operator import itemgetter
 from ..storage.engine import EngineView, KeyRange
 
 RANGES_MIN = 16
-"""Fewer are always read by a seek each."""
+"""Fewer ranges than this always get one seek each."""
 
 KEYS_PER_SEEK = 2
-"""So many adjacent keys are read and sorted into their ranges in less than the time of a seek."""
+"""This many adjacent keys are read and sorted into their ranges in less than the time of a seek."""
 
 FAILURES_AHEAD_MAX = 4
-"""Once it has found too many entries so much more often than not, it only seeks."""
+"""Once the scans that found too many entries outnumber the others by this much, only seeks are used."""
 
 _start_of = itemgetter(0)
 
 
 class SparseRanges:
-    """For one page. `seeks` and `keys` count what it has read."""
+    """Reads the ranges of one page. `seeks` and `keys` count what it has read."""
 
     def __init__(self, view: EngineView) -> None:
         self._view = view
@@ -34,7 +34,7 @@ class SparseRanges:
     def first_keys(
         self, begins: Sequence[bytes], ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False
     ) -> dict[tuple[int, int], list[bytes]]:
-        """As `scan_keys` of each of the ascending `ranges` behind each of the `begins`, by the places of both.
+        """The first keys of each of the ascending `ranges` under each prefix in `begins`, by the positions of both.
 
         Empty ranges are left out.
         """

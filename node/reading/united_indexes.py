@@ -32,7 +32,7 @@ from ..storage.keyspace import (
 )
 
 UNITED_INDEX = "$or"
-"""The name of the one index. A query that unites indexes reads no stored one by this name."""
+"""The name of the combined index. A query that unites indexes reads no stored one by this name."""
 
 BRANCHES_MAX = 128
 """More than a filter can have, and less than a byte can number."""
@@ -45,7 +45,7 @@ _start_of = itemgetter(0)
 
 
 def united_ranges(ranges_of_branches: Iterable[Sequence[Bounds]]) -> list[Bounds]:
-    """The `Source.ranges` for those of each branch."""
+    """The `Source.ranges` of the combined index, given the ranges of each branch."""
     numbered = [(bytes([number]), ranges) for number, ranges in enumerate(ranges_of_branches, 1)]
     return [Bounds(mark + start, mark + end) for mark, ranges in numbered for start, end in ranges] or [NOTHING]
 
@@ -76,7 +76,7 @@ class BranchOrder(NamedTuple):
         return ordered + self.mark + rest[len(ordered) :]
 
     def rest_at(self, position: bytes) -> bytes:
-        """The rests from this one on are those whose pairs are at the position or after it. It may be any bytes."""
+        """The first rest whose pair is at `position` or after it. The position may be any bytes."""
         if not self.branch.is_compound:
             return self._value_at(position)
         ordered = _first_fields(position, self.order_fields)

@@ -27,7 +27,7 @@ FAILURES_MAX = 3
 """After this many consecutive ranges without an answer, a scrub stops comparing the partition."""
 
 GROUP_DIFFERENCES_MAX = 4
-"""After this many, too: finding a range's ends takes dozens of requests, and the remedy is the same."""
+"""A scrub also stops after this many differences: locating one takes dozens of requests, and the remedy is the same."""
 
 DIFFERENCES_MAX = 64
 """How many differences a node tracks. Further ones appear only in the scrub's output and in the log, except for the
@@ -249,7 +249,7 @@ class ReplicaComparison:
         return [group for group, record in self._replica_set.records.items() if record.unsafe_sources]
 
     async def _recheck_unsafe_sources(self, group: int) -> None:
-        """Keep those that a voter still reports. The reply for any key lists the minorities of the partition."""
+        """Keep the unsafe sources that a voter still reports. Any reply lists the partition's minorities."""
         compared = await self._compare_with_all(group, single_record(group, b""), frozenset(self.peers(group)))
         suspects = {node for each in self.differences if each.group == group for node in each.nodes}
         unsafe = set(self._replica_set.records[group].unsafe_sources)
@@ -342,7 +342,7 @@ class GroupComparison:
         return difference
 
     async def _ask_peers(self) -> Difference | None:
-        """Usually, the other voters read the range only if the first available one disagrees."""
+        """Ask the peers about the range. Usually the others read it only if the first available one disagrees."""
         digest = self._digest
         failures = []
         for peer in list(self._peers):

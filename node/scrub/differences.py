@@ -11,7 +11,7 @@ from ..own_records.topology_store import TopologyStore
 
 
 class Difference(NamedTuple):
-    """The records of both keys differ, and those between them may. The order of the fields is stored.
+    """A key range in which replicas differ: both ends do, and the keys between may. The order of the fields is stored.
 
     `nodes` are the ids of the minority, or of all compared replicas if neither side has a majority of the voters.
     """
@@ -27,7 +27,7 @@ class Difference(NamedTuple):
         return set(self.nodes) if self.is_minority else set()
 
     def replaces(self, other: "Difference") -> bool:
-        """A finding that lacks a node does not clear it: a voter may have been absent, or other keys may differ."""
+        """Whether it absorbs `other`. Not if it lacks a node: a voter may have been absent, or other keys differ."""
         overlaps = self.group == other.group and self.first_key <= other.last_key and other.first_key <= self.last_key
         return overlaps and self.minority >= other.minority
 
@@ -51,7 +51,8 @@ class Difference(NamedTuple):
 
 
 def difference_text(report: ReplicaDifference) -> str:
-    """
+    """Describe a difference for operators.
+
     >>> difference_text(ReplicaDifference(keys="key 'a'", nodes=["node-2"], is_minority=True))
     "node-2 differs from the majority in key 'a'"
     """

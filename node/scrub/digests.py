@@ -44,7 +44,7 @@ class NotCompared(Exception):
 
 
 def hash_sum(rows: Sequence[Row]) -> int:
-    """The stored checksum stands for the value, the versions, the expiry and the index entries."""
+    """The sum of the rows' hashes. The stored checksum stands for the value, versions, expiry and index entries."""
     return sum([xxh3_64_intdigest(key + stored[:HEADER_BYTES]) for key, stored in rows])
 
 

@@ -1,6 +1,7 @@
-"""Reads the rows of a healthy replica in order, and hands each portion to its check and to the sweep's sums.
+"""Verifies the rows of a healthy replica in order: their formats, their index entries and the group's counters.
 
-A portion is read, summed and passed by the cursor without a pause, so every write is either before or after it.
+Each *portion* of rows is read, added to the sweep's sums (sweep.py) and passed by the cursor without a pause, so every
+write is either before or after it.
 """
 
 from collections.abc import Callable, Sequence
@@ -44,7 +45,7 @@ CONTENTS: dict[Kind, tuple[str, Decode[Any]]] = {
 
 
 def portion_rows(bytes_per_s: int) -> int:
-    """A slow scrub reads small portions, because it notices requests and reports progress only between them."""
+    """The rows in a portion. A slow scrub reads few: it notices requests and reports only between portions."""
     rows = bytes_per_s // (4 * KIB) if bytes_per_s else PORTION_ROWS_MAX
     return min(max(rows, PORTION_ROWS_MIN), PORTION_ROWS_MAX)
 
@@ -68,7 +69,7 @@ def check_group(checking: Checking, sweep: Sweep, rows_max: int = PORTION_ROWS_M
 
 
 def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
-    """None at the end of the current kind."""
+    """Check the next portion of rows that have values. None at the end of the current kind."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
         start, end = sweep.unchecked(view)
@@ -94,7 +95,7 @@ def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced
 
 
 def check_entry_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
-    """None at the end of the current kind."""
+    """Check the next portion of index or expiry entries. None at the end of the current kind."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
         (entries,) = view.scan_keys([sweep.unchecked(view)], limit=rows_max)
@@ -111,7 +112,7 @@ def check_entry_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Slic
 
 
 def compare_counters(checking: Checking, sweep: Sweep) -> None:
-    """Call it when all rows of the current kind have been read."""
+    """Compare the state's counters with the rows of the current kind, once all of them have been read."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
         state = readable_state(view, sweep.group)
@@ -150,7 +151,7 @@ def check_contents(kind: Kind, rows: Sequence[Row]) -> Sliced[list[ScrubFinding]
 
 
 def are_valid_claims(rows: Sequence[Row]) -> bool:
-    """Claims can be as numerous as records, so they are verified together first."""
+    """Whether all claims can be decoded. They can be as numerous as records, so they are verified together first."""
     try:
         list(map(Claim.FromString, verify_checksums([stored for _, stored in rows])))
     except (Damaged, DecodeError):
@@ -159,7 +160,7 @@ def are_valid_claims(rows: Sequence[Row]) -> bool:
 
 
 def content_problem(kind: Kind, stored_key: bytes, stored: bytes) -> str:
-    """Empty if the row can be decoded. It does not name the row, because the key of a claim is a record's value."""
+    """Why a row can't be decoded, or empty. It does not name the row, because a claim's key is a record's value."""
     if (counted := COUNTERS.get(kind)) is not None:
         try:
             counted.decode(stored_key[PREFIX_BYTES:], stored)
@@ -200,13 +201,13 @@ def check_state(view: EngineView, group: int) -> ScrubStep:
 
 
 def readable_state(view: EngineView, group: int) -> GroupState | None:
-    """None if it is damaged, which `check_state` reports."""
+    """The group's state. None if it is damaged, which `check_state` reports."""
     state = parse(view.get(state_key(group)) or b"", GroupState.FromString)
     return None if isinstance(state, str) else state
 
 
 def readable_catalog(view: EngineView, group: int) -> Outline | None:
-    """None if it is damaged, which `check_contents` reports."""
+    """The outline of the group's catalog. None if it is damaged, which `check_contents` reports."""
     try:
         return load_copy(view, group).outline
     except Damaged:
@@ -234,7 +235,7 @@ def check_entries(checking: Checking, entries: Sequence[bytes], kind: Kind) -> S
 
 
 def missing_entry_problem(view: EngineView, entry: bytes) -> str:
-    """Empty unless the entry is missing although an intact record lists it."""
+    """Describe an entry that is missing although an intact record lists it. Otherwise empty."""
     if view.get(entry) is not None:
         return ""
     try:
@@ -251,7 +252,7 @@ def missing_entry_problem(view: EngineView, entry: bytes) -> str:
 
 
 def stray_entry_problem(view: EngineView, entry: bytes) -> str:
-    """Empty unless the entry exists although no intact record lists it."""
+    """Describe an entry that exists although no intact record lists it. Otherwise empty."""
     try:
         name, key = split_entry(entry)
     except ValueError as error:
@@ -267,7 +268,7 @@ def stray_entry_problem(view: EngineView, entry: bytes) -> str:
 
 
 def split_entry(entry: bytes) -> tuple[str, bytes]:
-    """The name of its index, if any, and the key of its record. Raises ValueError."""
+    """The name of an entry's index, if any, and the key of its record. Raises ValueError."""
     if entry[0] == Kind.EXPIRY:
         return "", keyspace.split_expiry_key(entry)[1]
     _, name, _, key = keyspace.split_index_key(entry)
@@ -275,7 +276,7 @@ def split_entry(entry: bytes) -> tuple[str, bytes]:
 
 
 def why_not_listed(view: EngineView, entry: bytes, key: bytes) -> str:
-    """Empty if the record is intact and lists the entry."""
+    """Why the record does not account for an entry. Empty if it is intact and lists the entry."""
     stored = view.get(keyspace.row_key(keyspace.group_of(entry), key))
     if stored is None:
         return "the record does not exist"

@@ -18,7 +18,7 @@ from .steps import Checking, DamagedPart, Decode, ScrubFinding, ScrubStep, check
 CHECKED_ROW_WORK = KIB
 
 DECODED_BYTES_MAX = 256 * KIB
-"""In one slice. Only protobuf decodes these rows."""
+"""What one slice decodes. Only protobuf decodes these rows."""
 
 CheckRows: TypeAlias = Callable[[Sequence[Row]], ScrubStep]
 

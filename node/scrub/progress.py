@@ -27,7 +27,7 @@ class Stage(IntEnum):
 
 
 class ScrubPosition(NamedTuple):
-    """`rest` is what the stage has yet to read of the range that it is in; None at the beginning of the stage.
+    """Where a scrub stands. `rest` is the unread part of the stage's current range; None at the start of a stage.
 
     The stage ROWS keeps its cursor in a `Sweep`. It ignores the `rest` that 0.4.0 has stored, which comes without sums.
     """
@@ -66,7 +66,7 @@ class FailedComparisons(NamedTuple):
 
     @property
     def span_s(self) -> float:
-        """This is not an age, because the next scrub after a brief outage can be days away."""
+        """The time between the two failures. It is not an age: the next scrub after a brief outage can be days away."""
         return max(0, self.last_at_ms - self.first_at_ms) / 1000
 
 
@@ -100,7 +100,7 @@ class ScrubPass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScrubRecord:
-    """The value under SCRUB_KEY.
+    """The state of the scrubber that survives a restart, stored under SCRUB_KEY.
 
     At the wall clock's `saved_at_ms`, the last complete scrub was `age_ms` ago. Without `has_completed`, the first
     start was. `duplicates` are stored keys of entries of unique indexes.
@@ -115,7 +115,7 @@ class ScrubRecord:
     uncompared: dict[int, FailedComparisons] = field(default_factory=dict)
 
     def age_s(self, wall_clock_ms: int) -> float:
-        """Only the wall clock knows how long the node was down. If it was set back, the stored age still counts."""
+        """The age by the wall clock, which alone covers downtime. If it was set back, the stored age still counts."""
         return (self.age_ms + max(0, wall_clock_ms - self.saved_at_ms)) / 1000
 
     def encode(self) -> bytes:

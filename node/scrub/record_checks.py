@@ -33,7 +33,7 @@ from ..storage.keyspace import PREFIX_BYTES
 from .steps import DamagedPart, ScrubFinding, abbreviate, parse
 
 FIELD_WORK = 128
-"""Of deriving one field together with the same field of other records."""
+"""The work of deriving one field together with the same field of other records."""
 
 _TRAILER_BYTES = {ROW: 0, EXPIRING_ROW: NUMBER_BYTES}
 _HEAD = Struct(">c16xI")
@@ -41,7 +41,7 @@ _HEAD = Struct(">c16xI")
 
 
 def check_records(catalog: Outline | None, rows: Sequence[Row]) -> Sliced[list[ScrubFinding]]:
-    """`catalog` comes from the same view as the rows. It is None if it is damaged."""
+    """Verify records. `catalog` comes from the same view as the rows, and is None if it is damaged."""
     unusual: list[tuple[Row, bytes | None]]
     if catalog is None or (parts := split_records(rows)) is None:
         unusual = [(row, None) for row in rows]
@@ -118,7 +118,7 @@ def follows_explicit(stored_entries: bytes, derived: bytes) -> bool:
 
 
 def record_problem(catalog: Outline | None, key: bytes, stored: bytes, expected: bytes | None) -> Sliced[str]:
-    """Empty if the record is intact. `expected` is what a write would derive, if that is known."""
+    """What is wrong with a record; empty if it is intact. `expected` is what a write would derive, if known."""
     record = parse(stored, decode_record)
     yield decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :])
     if isinstance(record, str):
@@ -157,7 +157,7 @@ def check_derived(
 def derivation_problem(
     name: str, definition: IndexDefinition | None, key: bytes, value: bytes, found: set[IndexEntry]
 ) -> Sliced[str]:
-    """As `check_derived`, for the entries in one index."""
+    """How a record's entries in one index contradict its definition. Empty if they do not."""
     if definition is None:
         return f"has a derived entry in index {public_name(name)}, which is not declared"
     try:

@@ -136,7 +136,7 @@ class LiveSweep:
         self._sweep: Sweep | None = None
         self._state_key = b""
         self._replica_record: object = None
-        """Stands for the rows: a snapshot replaces both."""
+        """Identifies the rows that are swept, because a snapshot transfer replaces this record together with them."""
 
     def of(self, group: int) -> Sweep:
         """The unfinished sweep of a healthy replica, or else a new one."""
@@ -244,7 +244,7 @@ class Scrubber:
         self._is_closed = False
 
     def _load(self) -> ScrubRecord:
-        """No data depends on this record, so a node also starts if it is damaged."""
+        """Read the stored progress. No data depends on it, so a node also starts if it is damaged."""
         if (stored := self._engine.get(SCRUB_KEY)) is not None:
             try:
                 return ScrubRecord.decode(stored)
@@ -258,7 +258,7 @@ class Scrubber:
         self._log_damage(Damage(None, f"the node's record {name}: {error}", "discarded"))
 
     def start(self) -> None:
-        """Called when the replicas are open and have applied nothing yet, also if `run` is not. Raises EngineFailed."""
+        """Restore the stored progress before the replicas apply anything, even without `run`. Raises EngineFailed."""
         self.claims.recall(self._duplicates_to_recall)
         position = self._background.position
         if self._bytes_per_s and position.stage == Stage.ROWS:
@@ -440,7 +440,7 @@ class Scrubber:
         scrub_pass.replicas_uncompared += compared.has_gaps
 
     async def _compare_range(self, scrub_pass: ScrubPass, compared: GroupComparison) -> None:
-        """The node's `damage_found` does not count a difference, because it says nothing about the disk."""
+        """Compare a range with the peers. The node's `damage_found` omits differences, which are no disk damage."""
         difference = await compared.compare()
         self._track_failures(compared)
         if difference is None:
@@ -484,7 +484,7 @@ class Scrubber:
     def _local_checks(
         self, checking: Checking, scrub_pass: ScrubPass, group: int | None, rows_max: int
     ) -> Iterator[tuple[Sliced[None], ReplicaRecord | None]]:
-        """Those of one group, or of the node's own records. That of the rows comes with the record of their replica."""
+        """The checks of one group, or of the node's own records. The check of rows comes with its replica's record."""
         if group is None:
             yield check_node_records(checking), None
             return
@@ -500,7 +500,7 @@ class Scrubber:
             yield check_log_and_vote(checking, group, scrub_pass.position.rest), None
 
     def _has_rows_of(self, group: int | None, record: ReplicaRecord | None) -> bool:
-        """False if the rows that a check has begun with were given up or replaced."""
+        """Whether the rows that a check has begun with are still there, and were not given up or replaced."""
         return record is None or self._replica_set.records[group or 0] is record
 
     def _handle_finding(self, scrub_pass: ScrubPass, group: int | None, finding: ScrubFinding) -> None:

@@ -62,7 +62,7 @@ class ScrubStep(NamedTuple):
 
 @dataclass(slots=True)
 class Checking:
-    """What a check reads with, and where it leaves the result of a slice."""
+    """The context of a check: how it reads, and where it leaves the result of a slice."""
 
     open_view: OpenView
     now: Now
@@ -71,7 +71,7 @@ class Checking:
     _step: ScrubStep | None = None
 
     def report(self, step: ScrubStep) -> int:
-        """Yield the result. It ends the slice, so that damage is repaired before the rows change."""
+        """Store a slice's result; the check must yield what this returns. Damage is so repaired before rows change."""
         assert self._step is None, "the findings of the last slice would be lost"
         self._step = step
         return NEEDS_PAUSE

@@ -23,7 +23,7 @@ from .steps import occupied, size_of
 ENTRY_KINDS = (Kind.INDEX, Kind.EXPIRY)
 COUNTED_KINDS = (Kind.ROW, Kind.PREPARED, Kind.DECISION, Kind.CLAIM, Kind.POSTPONED)
 SWEPT_KINDS = (Kind.ROW, *ENTRY_KINDS, Kind.DEDUPE, Kind.HISTORY, Kind.CATALOG, Kind.PRESERVED, *COUNTED_KINDS[1:])
-"""In the order of reading. Records must precede their entries."""
+"""The kinds in the order of reading. Records must precede their entries."""
 
 BUCKETS = 64
 """The number of sums, a power of two. More would save lookups after a mismatch, but every write stores all sums."""
@@ -44,7 +44,7 @@ _EXPIRING = EXPIRING_ROW[0]
 
 
 class Sweep(msgspec.Struct):
-    """The value under SWEEP_KEY. The names of the fields are stored.
+    """One pass over the rows of a replica, stored under SWEEP_KEY. The names of the fields are stored.
 
     The first reading covers all rows. If a sum or a counter is wrong, a *search* reads the affected kinds again.
     """
@@ -89,21 +89,21 @@ class Sweep(msgspec.Struct):
             self._add_entries(listed_entries(self.group, unread))
 
     def read_entries(self, entries: Sequence[bytes]) -> None:
-        """As `read_rows`. Only a search can be interrupted within such a portion."""
+        """Move the cursor past a portion of entries. Only a search can be interrupted within such a portion."""
         self._move_past(entries[-1])
         if not self.is_search:
             self._add_entries(entries)
             self.entries_read += len(entries)
 
     def _move_past(self, stored_key: bytes) -> bytes:
-        """Returns where the cursor was."""
+        """Move the cursor past a key, and return where it was."""
         assert self.rest is not None, "`unchecked` has begun the kind"
         start, end = self.rest
         self.rest = Bounds(max(start, stored_key + b"\x00"), end)
         return start
 
     def _add_entries(self, entries: Iterable[bytes]) -> None:
-        """Adding an entry again removes it."""
+        """XOR entries into the sums, so that adding an entry again removes it."""
         sums = self.sums
         for digest in map(xxh3_64_intdigest, entries):
             sums[digest & _BUCKET_MASK] ^= digest
@@ -126,7 +126,7 @@ class Sweep(msgspec.Struct):
             self._begin_search()
 
     def _begin_search(self) -> None:
-        """If all is intact, it has no kinds to read."""
+        """Choose the kinds and buckets to read again. If all is intact, there are none."""
         mismatched = [bucket for bucket, total in enumerate(self.sums) if total]
         buckets_max = max(1, BUCKETS * SEARCHED_ENTRIES_MAX // max(1, self.entries_read))
         self.searched_buckets = frozenset(range(BUCKETS) if self.are_sums_void else mismatched[:buckets_max])
@@ -169,7 +169,7 @@ class Sweep(msgspec.Struct):
             self._follow_records(old, new)
 
     def _follow_records(self, old: list[Row], new: list[Row]) -> None:
-        """An entry behind the cursor changes along with its record. That cancels out, so no index row is read."""
+        """Correct the sums for changed records. An entry behind the cursor changes too, which cancels out."""
         ends = sum([stored.count(END, ENTRIES_AT, entries_end(stored)) for _, stored in old + new])
         if ends // 2 > FOLLOWED_ENTRIES_MAX:
             self.are_sums_void = True

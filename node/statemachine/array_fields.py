@@ -1,6 +1,6 @@
 """Notes the *array fields* of a partition: the fields of an index in which one record has ever had several values.
 
-In all other fields, each condition of a filter speaks of the same value, so a leader may use them all (P19). Replicas
+In all other fields, all conditions of a filter apply to one value, so a leader may combine them (P19). Replicas
 parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
 that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
 
@@ -31,7 +31,7 @@ _NAME_OF_ARRAY = re.compile(rb'\[(?=\s*+:\s*+"([^"]*+)"(\\?))')
 
 
 def field_number(index_id: int, place: int) -> int:
-    """Names a field among those of all indexes. Such numbers are stored."""
+    """The number that identifies a field among those of all indexes. These numbers are stored."""
     return index_id * FIELDS_MAX + place
 
 
@@ -89,14 +89,14 @@ def _names_on_paths(definition: IndexDefinition) -> set[bytes]:
 
 
 class ArrayFields:
-    """Those of one partition. Writes are noted from the beginning of its *survey*, which reads the earlier records."""
+    """The array fields of one partition. A *survey* reads the old records; writes are noted once it has begun."""
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
         self.known: frozenset[int] | None = None
-        """Their numbers; None until the survey is done. It may also have some of a branch that was undone."""
+        """The field numbers; None until the survey is done. It may include fields from a branch that was undone."""
         self.nested: frozenset[int] | None = None
-        """Likewise, the ids of the indexes with entries from nested arrays."""
+        """The ids of the indexes with entries from nested arrays; None until their survey is done."""
         self.gapless: frozenset[int] = frozenset()
         """The ids of the indexes without gaps. It may lack some after a branch was undone."""
         self._publish()
@@ -129,13 +129,13 @@ class ArrayFields:
                 self._publish()
 
     def begin_survey(self, outline: Outline) -> None:
-        """Without a declared index there is nothing to read, because a build notes its entries like any write."""
+        """Begin the survey. Without a declared index it is done at once, because a later build notes its entries."""
         if self._state.survey == NOT_BEGUN:
             self._state.survey = UNDER_WAY if outline.ids else DONE
             self._publish()
 
     def begin_nesting_survey(self, outline: Outline) -> None:
-        """Reads all records again. The array fields stay known meanwhile."""
+        """Begin the survey of nested arrays, which reads all records again. The array fields stay known meanwhile."""
         if self._state.nesting_survey == NOT_BEGUN:
             self._state.nesting_survey = UNDER_WAY if outline.ids else DONE
             self._state.survey_position = b""

@@ -1,4 +1,4 @@
-"""The commands for backups, which leaders make. See docs/internals/backup.md."""
+"""Encodes and checks the log commands for backups (docs/internals/backup.md). An `instant` is a snapshot."""
 
 from google.protobuf.message import DecodeError
 
@@ -20,15 +20,15 @@ RESTORE_ID_BYTES = 16
 LEASE_MS_MAX = 3_600_000
 
 NUMBER_MAX = 2**52
-"""Of a revision to restore, a time and a count. JSON readers take the versions that follow it as exact numbers."""
+"""The limit of a revision to restore, a time and a count. JSON readers keep the versions after it exact."""
 
 NAME_CHARACTERS_MAX = 200
 
 POSITION_BYTES_MAX = MIB
-"""That of a standby names its users, roles and tokens, which take at most as much."""
+"""The position of a standby names its users, roles and tokens, which take at most as much."""
 
 BRIEF_POSITION_BYTES_MAX = 256
-"""A partition writes it with each entry."""
+"""The limit of the position that a partition writes with each log entry."""
 
 
 def encode_backup_command(command: BackupCommand) -> bytes:
@@ -36,7 +36,7 @@ def encode_backup_command(command: BackupCommand) -> bytes:
 
 
 def parse_backup_command(encoded: bytes) -> BackupCommand:
-    """Raises UnknownCommand."""
+    """Decode and check a BackupCommand. Raises UnknownCommand."""
     try:
         command = BackupCommand.FromString(encoded[len(BACKUP_COMMAND) :])
     except DecodeError as error:

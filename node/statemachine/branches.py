@@ -58,9 +58,10 @@ Evaluate: TypeAlias = Callable[[Operation, StagedBatch], bytes]
 
 
 class Branches:
-    """`row` returns the payload of a key's row, and `evaluate` applies an operation and returns its effect.
+    """Runs the comparisons of a transaction, and then its branch `then` or `otherwise`.
 
-    The records that a transaction names must not have expired, unless they are locked. Its methods raise Damaged.
+    `row` returns the payload of a key's row, and `evaluate` applies an operation and returns its effect (encoding.py).
+    The records that a transaction names must not have expired, unless they are locked. The methods raise Damaged.
     """
 
     def __init__(
@@ -139,11 +140,11 @@ class Branches:
         return long_list_values(old, written_content(kind, rest), self._unique.names_on(key, staged))
 
     def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
-        """Whether all of them hold. Raises OtherBase."""
+        """Whether all comparisons hold. Raises OtherBase."""
         return all(self._evaluate(each, staged) == NO_EFFECT for each in comparisons)
 
     def run(self, operations: Sequence[Operation], staged: StagedBatch, read_bytes: float = 0) -> list[bytes]:
-        """The effects, up to the first refusal. `read_bytes` count towards the limit on reads. Raises OtherBase."""
+        """Return the effects up to the first refusal. `read_bytes` count towards the read limit. Raises OtherBase."""
         effects: list[bytes] = []
         for operation in operations:
             kind, key, _ = operation
@@ -155,7 +156,6 @@ class Branches:
         return effects
 
     def _read(self, key: bytes, staged: StagedBatch) -> bytes:
-        """The effect of a READ."""
         now_ms = self._state.log_time_ms
         time = ReadTime(expiry_time_ms(self._state, now_ms), now_ms, locked=self._locks.holders)
         row = time.as_read(key, self._row(key, staged))
@@ -163,7 +163,7 @@ class Branches:
 
 
 def first_refusal(own: bytes, own_at: int, elsewhere: Branch) -> bytes:
-    """The effects of a refused branch: none for each operation before the first refusal, then that. Empty if none is.
+    """The effects of a refused branch: NO_EFFECT up to the first refusal, then that refusal. Empty without one.
 
     `own` is the home's refusal, if any, and `own_at` its position among the home's operations.
     """

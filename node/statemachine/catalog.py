@@ -46,7 +46,7 @@ REBUILDS_MAX = 8
 """The entries of a catalog beyond one for each name: successors, and replaced indexes that are still being removed."""
 
 OUTLINES_CACHED_MAX = 16
-"""Each has up to a few MiB. State machines keep their own beyond that."""
+"""An outline takes up to a few MiB. A state machine keeps its own outline even after the cache has dropped it."""
 
 UNSETTLED = -1
 
@@ -61,7 +61,7 @@ and its next build visits every record, so a write only takes the record out of 
 
 @lru_cache(maxsize=2 * DEFINITIONS_MAX)
 def _parse_definition(encoded_entry: bytes) -> IndexDefinition:
-    """It is cached, because a new catalog has nearly all entries of the last one."""
+    """Parse a catalog entry. The result is cached, because a new catalog has nearly all entries of the last one."""
     entry = CatalogEntry.FromString(encoded_entry)
     parsed = IndexDefinition.parse(
         entry.name, entry.prefix, entry.fields, entry.is_unique, rules_of(entry), entry.filter
@@ -70,7 +70,7 @@ def _parse_definition(encoded_entry: bytes) -> IndexDefinition:
 
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
-    """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
+    """The definition in a catalog entry. Raises InvalidRequest, unless the catalog has been checked."""
     return _parse_definition(entry.SerializeToString())
 
 
@@ -111,7 +111,7 @@ class Outline:
         self.stored = GroupCatalog.FromString(encoded)
         check_catalog(self.stored.catalog)
         self.definitions: list[IndexDefinition] = []
-        """Of each of `stored.indexes`."""
+        """The definition of each of `stored.indexes`. `states` and `ids` have the same order."""
         self.states: list[int] = []
         self.ids: list[int] = []
         for index in self.stored.indexes:
@@ -140,7 +140,7 @@ class Outline:
 
     @cached_property
     def positions_by_id(self) -> Mapping[int, list[int]]:
-        """After `ringhold recover`, an index that is being dropped can have the id of a later one."""
+        """The positions for each id. After `ringhold recover`, a dropped index can share an id with a later one."""
         positions: dict[int, list[int]] = {}
         for position, index_id in enumerate(self.ids):
             positions.setdefault(index_id, []).append(position)
@@ -198,12 +198,12 @@ class Outline:
 
     @cached_property
     def declared_by_entry_name(self) -> Mapping[bytes, int]:
-        """As `declared`, by the names as entries begin with them."""
+        """The positions in `declared`, by the escaped name with which index entries begin."""
         return {escape(name.encode()): position for name, position in self.declared.items()}
 
     @cached_property
     def successors(self) -> Container[int]:
-        """Their positions. A successor always has a suffix."""
+        """The positions of the successors. The stored name of a successor always has a suffix."""
         indexes = self.stored.indexes
         rebuilt = [position for position, each in enumerate(self.definitions) if each.stored_suffix]
         return {position for position in rebuilt if indexes[position].entry.is_successor}
@@ -219,7 +219,7 @@ class Outline:
 
     @cached_property
     def ready_ids(self) -> Mapping[str, int]:
-        """By stored name."""
+        """The ids of the ready indexes, by stored name."""
         return {self.definitions[each].stored_name: self.ids[each] for each in self.positions_in((READY,))}
 
     @cached_property
@@ -229,7 +229,7 @@ class Outline:
 
     @cached_property
     def settled_ids(self) -> Mapping[str, int]:
-        """For lookups through claims: the id of the index that each declared name stands for, or UNSETTLED.
+        """The id of the index that each declared name stands for, or UNSETTLED. Lookups through claims use it.
 
         Once a successor is ready here, other partitions may have switched to it, and claim nothing for the old index.
         """
@@ -271,7 +271,7 @@ class CatalogCopy(NamedTuple):
 
 
 def decode_copy(payload: bytes) -> CatalogCopy:
-    """Raises ValueError if it can't be read."""
+    """Decode a group's catalog and find its outline. Raises ValueError."""
     try:
         return CatalogCopy(GroupCatalog.FromString(payload), outline_of(payload))
     except DecodeError as error:
@@ -288,17 +288,17 @@ def load_copy(reader: Reader | StagedBatch, group: int) -> CatalogCopy:
 
 
 def load_catalog(reader: Reader | StagedBatch, group: int) -> GroupCatalog:
-    """As `load_copy`."""
+    """Read a group's catalog, without its outline. Raises Damaged."""
     return load_copy(reader, group).stored
 
 
 def decode_catalog(payload: bytes) -> GroupCatalog:
-    """As `decode_copy`."""
+    """Decode a group's catalog, without its outline. Raises ValueError."""
     return decode_copy(payload).stored
 
 
 def parse_catalog(encoded: bytes) -> Catalog:
-    """Raises ValueError if no node makes such a catalog."""
+    """Decode and check a catalog. Raises ValueError if no node makes such a catalog."""
     try:
         catalog = Catalog.FromString(encoded)
     except DecodeError as error:
@@ -315,7 +315,7 @@ def check_catalog(catalog: Catalog) -> None:
 
 @lru_cache(maxsize=4)
 def _check_encoded(encoded: bytes) -> None:
-    """It is cached, because all partitions get the same catalog."""
+    """Check an encoded catalog. The result is cached, because all partitions get the same catalog."""
     catalog = Catalog.FromString(encoded)
     entries = catalog.entries[:]
     names = {each.name for each in entries}
@@ -338,7 +338,7 @@ def encode_index_command(command: IndexCommand) -> bytes:
 
 
 def parse_index_command(encoded: bytes) -> IndexCommand:
-    """Raises UnknownCommand."""
+    """Decode and check an IndexCommand. Raises UnknownCommand."""
     try:
         command = IndexCommand.FromString(encoded[len(INDEX_COMMAND) :])
         check_catalog(command.catalog)

@@ -17,7 +17,7 @@ from .encoding import NO_INDEXES, SIZE_BYTES
 
 ROW_WORK = KIB
 ENTRY_WORK = 128
-"""*Work* is processor time, counted in bytes: a MiB takes about 5 ms. Writing or deleting a row counts as so many more
+"""*Work* is processor time, counted in bytes: a MiB takes about 5 ms. Writing or deleting a row adds this many
 bytes, and so does parsing an index entry. No outcome depends on work, so replicas may count it differently."""
 
 DECODED_ENTRY_WORK = 4 * ENTRY_WORK
@@ -40,7 +40,7 @@ UNCHARGED_BYTES_MAX = KIB
 
 
 class Cost(msgspec.Struct):
-    """A tally. `work` includes the other fields, and all that was only parsed."""
+    """The cost of a command, in bytes. `work` includes the other fields, and all that was only parsed."""
 
     work: int = 0
     logged: int = 0
@@ -58,7 +58,7 @@ class Cost(msgspec.Struct):
         return self.written + self.deleted
 
     def counting(self, steps: Sliced[Result], step_work_min: int = 0) -> Sliced[Result]:
-        """The same computation, whose work is also added to this tally. Steps below `step_work_min` are joined."""
+        """Run a sliced computation and add its work to this cost. Steps below `step_work_min` are coalesced."""
         yielded = self.work
         try:
             while True:

@@ -1,6 +1,6 @@
 """Applies the commands that give a partition a new catalog, and the steps that build and drop an index (P15).
 
-They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
+These commands need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 """
 
 from collections.abc import Iterable, Sequence
@@ -51,15 +51,15 @@ from .staged import StagedBatch
 from .stored_names import stored_name
 
 FAILURES_KEPT_MAX = 5
-"""For each index in each partition."""
+"""The failed records that are listed for each index in each partition."""
 FAILURES_KEPT_UNTIL_BYTES = 2 * MIB
 """A stored catalog of this size only counts further failures. Those of feature level 2 are always smaller."""
 
 CATALOG_WORK_FACTOR = 2
-"""A command reads, checks and writes the whole catalog, so each of its bytes counts as so many more."""
+"""A command reads, checks and writes the whole catalog, so each of its bytes counts as this many more."""
 
 LISTED_BYTE_WORK = 8
-"""Passing the entries of other indexes in a row costs about so much for each of their bytes."""
+"""Passing the entries of other indexes in a row costs about this much work for each of their bytes."""
 
 STEP_READ_BYTES_MAX = 4 * MIB
 """A step ends early after this, which it reaches only if its records have grown since the leader read them (P12)."""
@@ -68,7 +68,7 @@ _BRACKET = ord("[")
 
 
 class DeclaredIndexes:
-    """The declared indexes of one partition."""
+    """The declared indexes of one partition. Methods that read rows raise Damaged."""
 
     def __init__(self, *, group: int, state: GroupState, parts: Parts) -> None:
         self.array_fields = ArrayFields(state)
@@ -80,13 +80,13 @@ class DeclaredIndexes:
         self._outline: Outline | None = None
 
     def outline(self, reader: Reader | StagedBatch) -> Outline:
-        """That of the applied catalog. The reader must have all that was applied. Raises Damaged."""
+        """The outline of the applied catalog. The reader must have all that was applied. Raises Damaged."""
         if self._outline is None:
             self._outline = load_copy(reader, self._group).outline
         return self._outline
 
     def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
-        """What derives entries under the present stamp, and the declared names. Raises as `outline`."""
+        """The deriver of index entries under the current catalog, and the declared names. Raises Damaged."""
         outline = self._outline or self.outline(engine)
         if not outline.ids:
             raise Damaged("the catalog of indexes is missing")
@@ -97,7 +97,7 @@ class DeclaredIndexes:
         return self.outline(engine).failed_entries if self._state.catalog_stamp else []
 
     def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
-        """Raises Damaged."""
+        """Apply a new catalog, or a step of a build, a drop or a survey. Raises Damaged."""
         if command.begins_survey:
             self.array_fields.begin_survey(self.outline(staged))
             if command.begins_nesting_survey:
@@ -109,17 +109,17 @@ class DeclaredIndexes:
         self.array_fields.forget_dropped(self.outline(staged))
 
     def note_entries(self, entries: Sequence[bytes], staged: StagedBatch) -> None:
-        """Whoever gives a record several entries calls this with them, or queries would miss it. Raises Damaged."""
+        """Note the array fields of a record with several entries. Queries rely on every write calling it."""
         if self._state.survey and len({entry.partition(keyspace.END)[0] for entry in entries}) < len(entries):
             self.array_fields.add(array_fields_in(entries, self.outline(staged)))
 
     def note_value(self, content: bytes, staged: StagedBatch) -> None:
-        """Whoever stores a record with entries calls this, even if they stay the same. Raises Damaged."""
+        """Note a record's nested arrays. Every write with entries must call it, even if they stay the same."""
         if self._state.nesting_survey and content.find(b"[") != content.rfind(b"["):
             self.array_fields.add_nested(nested_indexes_in(content, self.outline(staged)))
 
     def note_gaps(self, operations: Iterable[Operation], staged: StagedBatch) -> None:
-        """Call this with a plain Set for every stored record, even if it has no entries. Raises Damaged."""
+        """Note the gaps that records cause. Pass a plain Set for every stored record, even one without entries."""
         if not self._state.gapless_indexes:
             return
         outline = self._outline or self.outline(staged)
@@ -132,7 +132,7 @@ class DeclaredIndexes:
                 self.array_fields.add_gaps(index_ids)
 
     def _track_gaps(self, command: IndexCommand, before: Outline, after: Outline) -> None:
-        """An index that has just become BUILDING is about to visit every record, so its build finds all gaps."""
+        """Update the gapless indexes. A new build is about to visit every record, so it finds all gaps."""
         gapless = after.ids_in(DERIVING).intersection(self._state.gapless_indexes[:])
         if command.tracks_gaps:
             gapless |= after.ids_in((BUILDING,)) - before.ids_in(DERIVING)
@@ -296,7 +296,7 @@ class DeclaredIndexes:
 
 @lru_cache(maxsize=OUTLINES_CACHED_MAX)
 def _differences(outline: Outline, encoded_catalog: bytes) -> tuple[list[int], dict[int, CatalogEntry]]:
-    """The positions of the indexes that a catalog may change, and by id its entries, but for those of the others."""
+    """The positions of the indexes that a catalog may change, and its entries by id, without the unchanged ones."""
     wanted = {entry.id: entry for entry in Catalog.FromString(encoded_catalog).entries}
     positions = []
     for position, index in enumerate(outline.stored.indexes):
@@ -310,7 +310,7 @@ def _differences(outline: Outline, encoded_catalog: bytes) -> tuple[list[int], d
 
 
 def key_of_entry(stored_key: bytes) -> bytes:
-    """Raises Damaged."""
+    """The record's key in the stored key of an index entry. Raises Damaged."""
     try:
         return keyspace.split_index_key(stored_key)[3]
     except ValueError as error:

@@ -51,7 +51,7 @@ EVICTED_BYTES_MAX = 4 * MIB
 
 PRIVATE_MINUTES = 2**63
 SHARES_MINUTE = 2**64 - 1
-"""No anchor has such a minute. The first is added to the minute of a private key, the second begins those of shares."""
+"""No anchor has such a minute. The first is added to the minute of a private key; the second marks `Share` rows."""
 
 SHARES_PER_SCAN_MAX = 10_000
 
@@ -182,7 +182,7 @@ class DedupeTable:
             self._oldest_minute = end_minute
 
     def _take_oldest(self, end_minute: int, count: int, staged: StagedBatch) -> Iterator[Row]:
-        """The first records before a minute, of both ranges. There are private ones only if there are owners."""
+        """The oldest records before a minute, under private and first keys. Private ones exist only with owners."""
         offsets, bytes_max = ((PRIVATE_MINUTES, 0), EVICTED_BYTES_MAX) if self._state.dedupe_bytes else ((0,), 0)
         for offset in offsets:
             end = dedupe_key(self._group, offset + end_minute, b"")
@@ -224,7 +224,7 @@ class DedupeTable:
         staged.changes[self._share_prefix + user] = add_checksum(_SHARE.pack(records, size)) if records > 0 else None
 
     def _payload_for_counting(self, stored: bytes) -> bytes:
-        """Raises Damaged, unless no other replica could count differently: a wrong count must not stop the only one."""
+        """The payload of a row. Raises Damaged, except on the only replica, which a wrong count must not stop."""
         try:
             return verify_checksum(stored)
         except Damaged:
@@ -263,7 +263,7 @@ def _split_stored(stored: bytes) -> tuple[bytes | None, bytes]:
 
 
 def decode_share(payload: bytes) -> Share:
-    """Raises ValueError if it can't be read."""
+    """Decode the row of a user's `Share`. Raises ValueError."""
     try:
         return Share(*_SHARE.unpack(payload))
     except error as problem:

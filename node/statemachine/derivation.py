@@ -1,4 +1,4 @@
-"""What a leader adds to the command of a client before it appends it: the entries of declared indexes (P15).
+"""Derives the entries of declared indexes, which a leader adds to a client's command before appending it (P15).
 
 This is the one place where a command can be completed with what only the leader knows. The command itself stays as it
 is, so its fingerprint is the same under every catalog.
@@ -51,7 +51,7 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
 
 
 def _check_explicit(content: bytes, declared: Container[str]) -> None:
-    """Raises NotIndexable."""
+    """Refuse explicit entries under the name of a declared index. Raises NotIndexable."""
     for name, _ in decode_indexes(content):
         if name in declared:
             raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")

@@ -61,7 +61,7 @@ is the escaped name of the index, and the key of the other record."""
 
 EXPIRY_SET = 9
 FOUND = 10
-"""Only the expiry of a record was set; a READ has found its record. After a DELETE_RANGE, FOUND has the next key."""
+"""Effects: only the expiry was set; a READ has found its record. After a DELETE_RANGE, FOUND has the next key."""
 
 RESTORED = 14
 """A RESTORE has kept the version of its record, which follows. It is a change, and takes a revision."""
@@ -90,7 +90,7 @@ _read_size = Struct(">I").unpack_from
 _read_row_start = Struct(f">{ROW_HEAD_BYTES}sI").unpack_from
 _write_size = Struct(">I").pack
 _ROW_HEAD = Struct(">cQQI")
-"""With the size of the index entries."""
+"""The head of a row, followed by the size of its index entries."""
 _DERIVED_SIZE_START = b"\x80\x00"
 """Each row with a derived entry has these bytes, because an entry is shorter than 64 KiB."""
 _OUTCOME_HEAD = Struct(">BQ8sQ")
@@ -107,7 +107,7 @@ def is_valid_derived(entries: bytes) -> bool:
 
 
 def _has_only(content: bytes, mark: int) -> bool:
-    """Every replica calls this for every record, so it checks what `split_indexes` does without collecting entries."""
+    """Whether all entries are valid and have this mark. Every write needs it, so it avoids `split_indexes`."""
     start = SIZE_BYTES
     try:
         end: int = start + _read_size(content)[0]
@@ -125,7 +125,7 @@ def _has_only(content: bytes, mark: int) -> bool:
 
 
 def encode_derived(entries: Iterable[IndexEntry]) -> bytes:
-    """The entries of declared indexes, as a content has them."""
+    """Encode entries of declared indexes in the form that a content stores."""
     parts: list[bytes] = []
     for name, value in entries:
         entry = _escaped_name(name) + escape(value)
@@ -196,7 +196,7 @@ def values_in_rows(rows: Sequence[bytes]) -> list[bytes]:
 
 
 def split_valid_indexes(content: bytes) -> list[bytes]:
-    """As `split_indexes`, for a content that is known to be valid."""
+    """The encoded index entries of a content that is known to be valid. Faster than `split_indexes`."""
     start, end, entries = SIZE_BYTES, SIZE_BYTES + _read_size(content)[0], []
     while start < end:
         entry_start = start + SIZE_BYTES
@@ -228,7 +228,7 @@ def split_indexes(content: bytes) -> list[bytes]:
 
 
 def stored_entries(content: bytes) -> list[bytes]:
-    """Raises Damaged: in a row from a snapshot, the checksum can be right although the content is not."""
+    """The index entries of a stored content. Raises Damaged: a snapshot's row can be bad despite its checksum."""
     try:
         return [] if content == NO_INDEXES else split_indexes(content)
     except ValueError as error:
@@ -371,7 +371,7 @@ class NotApplied(Exception):
 
 
 class OperationResult(msgspec.Struct, frozen=True):
-    """The version of the change, 0 if there was none, and whether the key existed before.
+    """The result of one operation: the version of its change, 0 if there was none, and whether the key existed.
 
     `number` is the new number after an INCREMENT. `refusal` is the reason why the operation changed nothing, one of
     REFUSED. Then, and after EXPIRY_SET, `version` is the present one. `row` is what a READ has found.
@@ -428,12 +428,12 @@ def is_refusal(effect: bytes) -> bool:
 def encode_outcome(
     verdict: Verdict, log_time_ms: int, fingerprint: bytes = bytes(8), version: int = 0, effects: bytes = b""
 ) -> bytes:
-    """`version` is that of the first change."""
+    """Encode the outcome of a command. `version` is that of its first change."""
     return _OUTCOME_HEAD.pack(verdict, log_time_ms, fingerprint, version) + effects
 
 
 def decode_outcome(encoded: bytes) -> Outcome:
-    """Raises ValueError if it can't be read."""
+    """The inverse of `encode_outcome`. Raises ValueError."""
     try:
         verdict, log_time_ms, fingerprint, version = _OUTCOME_HEAD.unpack_from(encoded)
     except error as problem:

@@ -11,7 +11,7 @@ from .encoding import ROW_HEAD_BYTES, SIZE_BYTES, split_indexes
 
 CONDITIONS_MAX = 9
 EDGES_MAX = 512
-"""Those of the largest query. Replicas read no further, so neither may change."""
+"""The conditions and range edges of the largest query. Replicas read no further, so neither may change."""
 
 
 def encode_conditions(conditions: Iterable[Sequence[bytes]]) -> bytes:

@@ -1,4 +1,4 @@
-"""How far an entry is applied, so that one which touches large records can be applied in several batches (P12).
+"""Tracks how far a log entry is applied, so that an entry with large records can span several batches (P12).
 
 A small command can read and rewrite 96 records of 1 MiB. Its operations are independent of each other, so a replica may
 pause between them; of a transaction only the index rows can wait (index_rows.py). Nothing else of the group is applied
@@ -12,7 +12,7 @@ from ..storage.checksums import Damaged
 
 
 class EntryProgress(msgspec.Struct):
-    """UnfinishedEntry in records.proto describes the fields. `outcomes` are those of the finished commands."""
+    """The progress within one log entry (UnfinishedEntry in records.proto), and its finished commands' `outcomes`."""
 
     history_changes: int
     outcomes: list[bytes]

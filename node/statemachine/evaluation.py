@@ -1,7 +1,7 @@
 """What each kind of operation does to the record that exists.
 
-When its entry is applied, an operation is refused or becomes a plain one. At no earlier time is it known what the
-record will be (P2).
+When its log entry is applied, an operation is either refused or reduced to a *plain* one, such as a Set or a Delete.
+That can't happen earlier, because only then is the record known (P2).
 """
 
 import re
@@ -138,7 +138,7 @@ def meets_filter(operand: bytes, row: bytes) -> bool:
 
 
 def restored(operand: bytes, ttl_ms: int, row: bytes, version: int) -> PlainOperation | None:
-    """A record that is there already is not written again, so a restore can be repeated. Raises Refused."""
+    """What a RESTORE does. An equal record is not written again, so a restore can be repeated. Raises Refused."""
     overwrites, restored_version, _ = RESTORED_HEAD.unpack_from(operand)
     versions, content = operand[1 : RESTORED_HEAD.size], operand[RESTORED_HEAD.size :]
     if row:

@@ -79,7 +79,7 @@ class ExpiryIndex:
         """The expiry in `_start`."""
 
     def attach(self, key: bytes, row: bytes, expiry_ms: int, staged: StagedBatch) -> None:
-        """Let a record expire. `row` is its payload without an expiry."""
+        """Give a record an expiry. `row` is its payload without one."""
         entry = expiry_key(self._group, expiry_ms, key)
         staged.changes[row_key(self._group, key)] = add_checksum(with_expiry(row, expiry_ms))
         staged.changes[entry] = b""

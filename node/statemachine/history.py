@@ -29,7 +29,7 @@ HISTORY_KEPT_MS = 3_600_000
 """How long a group records its changes after the command KEEP_HISTORY."""
 
 HISTORY_BYTES_MAX = 16 * MIB
-"""For each group. Raising it lets watchers fall further behind, and makes snapshots larger."""
+"""The size of each group's history. Raising it lets watchers fall further behind, and makes snapshots larger."""
 
 EXCESS_BYTES_PER_MS = 1_024
 EXCESS_BYTES_MAX = 256 * MIB
@@ -55,7 +55,7 @@ class StoredChangeKind(IntEnum):
 
 
 class StoredChange(NamedTuple):
-    """The expiries of its records are counted from the change. `size` is what it counts towards limits.
+    """One change in the history. Its expiries count from the change, and `size` is what it counts towards limits.
 
     `derived` are the entries of both records in declared indexes.
     """
@@ -79,7 +79,7 @@ NO_EXPIRIES = Expiries()
 
 
 def decode_change(encoded: bytes) -> StoredChange:
-    """Raises ValueError if it can't be read."""
+    """Decode a change of the history. Raises ValueError."""
     try:
         kind, key_size, row_size = _CHANGE_HEAD.unpack_from(encoded)
     except error as problem:
@@ -165,7 +165,7 @@ class History:
         return True
 
     def delete_oldest(self, staged: StagedBatch) -> None:
-        """Raises Damaged."""
+        """Delete the oldest change. Raises Damaged."""
         state, key = self._state, history_key(self._group, self.compacted + 1)
         stored = staged.get(key)
         if stored is None:

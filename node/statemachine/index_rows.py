@@ -32,7 +32,7 @@ LONG_LIST_VALUES_MAX = RECORD_ENTRIES_MAX
 """The `long_list_values` of a command that has no pause. Any one record must fit."""
 
 WARMED_ENTRY_BYTES_MAX = 16 * 1024
-"""The index rows of a record with more entries are not warmed: parsing them would keep the interpreter lock."""
+"""The index rows of a record with more entries are not prefetched: parsing them would hold the GIL."""
 
 
 class IndexRows:
@@ -106,7 +106,7 @@ class IndexRows:
                 return
 
     def _catch_up_record(self, key: bytes, old: list[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Returns False after a pause. The record does not change meanwhile, so its difference is the same again."""
+        """Write one record's postponed rows. False after a pause; the record, and so its difference, stays the same."""
         stored = staged.get(row_key(self._group, key))
         new = [] if stored is None else stored_entries(verify_checksum(stored)[ROW_HEAD_BYTES:])
         lost, gained = Cost().add_entries(key, old, new)
@@ -138,7 +138,7 @@ class IndexRows:
 def changed_index_keys(
     contents: Mapping[bytes, bytes], built: Mapping[bytes, bytes], key: bytes, stored: bytes | None
 ) -> list[bytes]:
-    """The `FurtherKeys` of rows that will get these contents: about the index rows that this adds and deletes.
+    """The index rows that writing these contents will roughly add and delete, for prefetching (`FurtherKeys`).
 
     The rows in `built` instead gain those entries, and keep their others.
     """

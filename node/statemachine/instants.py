@@ -1,8 +1,9 @@
-"""The instants that a partition keeps for backups (P17), by copy on write. See docs/internals/backup.md.
+"""The consistent snapshots (*instants*) that a partition keeps for backups, by copy on write (P17).
 
-Before a row that an instant has is first changed, it is *preserved* under another key. Preserved rows belong to the
-replicated state, so every replica can read the instant, also after a restart or a snapshot. A row with a version above
-the revision of the instant was written later, so new records need no preserved row.
+A snapshot begins with a *marker* in the log. Before one of its rows is first changed, the row is *preserved* under
+another key. Preserved rows are replicated state, so every replica can read the snapshot, also after a restart or a
+transfer. A row with a version above the snapshot's revision is newer, so new records need no preserved row.
+See docs/internals/backup.md.
 """
 
 from collections.abc import Sequence
@@ -19,10 +20,10 @@ from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW, StoredRecord, decode_row,
 from .staged import StagedBatch
 
 INSTANTS_MAX = 4
-"""Each may make the first write of a record store it once more."""
+"""Each snapshot may make the first write of a record store it once more."""
 
 LISTED_MAX = 16
-"""With those that have ended and are not swept yet."""
+"""The limit that also counts the snapshots that have ended, but whose rows are not deleted (*swept*) yet."""
 
 FULL_DISK_BYTES_MAX = MIB
 """On a full disk an instant ends when it has preserved this much, because deletes must free space."""
@@ -48,7 +49,7 @@ class ReadStep(NamedTuple):
 
 
 class Instants:
-    """The instants of one partition."""
+    """The consistent snapshots of one partition."""
 
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
@@ -56,7 +57,7 @@ class Instants:
         self._row_prefix = row_key(group, b"")
 
     def find(self, instant_id: bytes) -> KeptInstant | None:
-        """The instant, unless it has ended."""
+        """The snapshot with this id, unless it has ended."""
         return next((each for each in self._state.instants if each.id == instant_id and not each.has_ended), None)
 
     def has_room(self, instant_id: bytes) -> bool:
@@ -70,7 +71,7 @@ class Instants:
         return any(each.has_ended or is_over(each, log_time_ms, is_disk_full) for each in self._state.instants)
 
     def apply(self, command: BackupCommand, staged: StagedBatch) -> None:
-        """Commands of other kinds change nothing."""
+        """Begin, extend, end or sweep a snapshot. Commands of other kinds change nothing."""
         state, kept = self._state, self.find(command.instant)
         match command.WhichOneof("kind"):
             case "marker" if not command.marker.HasField("kept_from"):  # a point preserves no rows
@@ -117,7 +118,7 @@ class Instants:
             instant.preserved_bytes = 0
 
     def preserve(self, key: bytes, staged: StagedBatch, *, is_restored: bool = False) -> None:
-        """Call this before any change of a record or of its expiry. Raises Damaged.
+        """Preserve a row for the snapshots that need it, before any change of it or its expiry. Raises Damaged.
 
         `is_restored`: the new row may have an old version, which would not show that it was written later.
         """
@@ -175,7 +176,7 @@ def sweep_rows(start: bytes, end: bytes, limit: int, staged: StagedBatch) -> byt
 
 
 def decode_preserved(payload: bytes) -> StoredRecord | None:
-    """None for ABSENT. Raises ValueError if it can't be read."""
+    """The record in a preserved row; None for ABSENT. Raises ValueError."""
     return decode_row(payload) if payload else None
 
 

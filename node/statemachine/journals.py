@@ -1,7 +1,7 @@
 """The journals that a partition keeps for continuous backups (P20). See docs/internals/backup.md.
 
-An instant keeps the old row of each record that changes, and a journal the new one. Points divide a journal into
-numbered *intervals*. Each has one row for a key, however often that was written, so it is the net effect of its time.
+A consistent snapshot (`instant`) keeps the old row of each changed record, and a journal the new one. Restore points
+divide a journal into numbered *intervals*. An interval has only the last row of each key, so it holds the net changes.
 """
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, Journal
@@ -16,13 +16,13 @@ from .instants import ABSENT, LISTED_MAX, ReadStep, is_cut, is_same_request, swe
 from .staged import StagedBatch
 
 JOURNALS_MAX = 4
-"""Each makes every write store its record once more."""
+"""Each journal makes every write store its record once more."""
 
 INTERVALS_MAX = 64
-"""A journal ends if so many points were taken and not stored. Its reader has a page of each interval in memory."""
+"""A journal ends after this many unstored restore points. Its reader has a page of each interval in memory."""
 
 WITNESSED_MAX = 16
-"""A backup is no base for points if so many instants follow it before the next point. Each takes 16 bytes."""
+"""A backup is no base for restore points if this many snapshots come before the next point. Each takes 16 bytes."""
 
 TAG_BYTES = 8
 
@@ -50,7 +50,7 @@ class Journals:
         return others < JOURNALS_MAX and len(journals) < LISTED_MAX
 
     def note(self, key: bytes, stored: bytes | None, staged: StagedBatch) -> None:
-        """Call this after any change of a record or of its expiry, with its stored row; None if it is deleted."""
+        """Record a change of a record or of its expiry, after it was made. `stored` is None for a deleted record."""
         row = stored or ABSENT
         size = len(key) + len(row)
         for journal in self._state.journals[:]:
@@ -63,7 +63,7 @@ class Journals:
         return any(has_dropped_rows(each) or is_over(each, log_time_ms, is_disk_full) for each in self._state.journals)
 
     def apply(self, command: BackupCommand, staged: StagedBatch) -> None:
-        """Commands of other kinds change nothing."""
+        """Begin, extend, divide, end or sweep a journal. Commands of other kinds change nothing."""
         state = self._state
         kept = self.find(command.instant)
         if command.marker.is_witnessed:
@@ -164,7 +164,7 @@ class Journals:
 
 
 def tag_of(instant_id: bytes) -> bytes:
-    """Random for each attempt."""
+    """The end of a snapshot's id, which is random for each attempt."""
     return instant_id[-TAG_BYTES:]
 
 
@@ -190,5 +190,5 @@ def is_over(journal: Journal, log_time_ms: int, is_disk_full: bool) -> bool:
 
 
 def lasting_keys(state: GroupState) -> int:
-    """The records without a TTL. Unlike the others, a copy of the partition has exactly as many."""
+    """The number of records without a TTL. Unlike the others, a copy of the partition has exactly as many."""
     return max(0, state.keys - state.expiring_keys)

@@ -24,7 +24,7 @@ from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, parse_operati
 from .patches import decode_edited, decode_relation
 
 _LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
-"""A name, or a rule without changes."""
+"""Matches a time zone that is given by a name, or by a rule without changes."""
 
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
@@ -55,7 +55,7 @@ def _level_of(kind: int, rest: bytes) -> int:
 
 
 def _has_later_zone(opcode: int, requested: bytes) -> bool:
-    """A leader of version 0.3.0 refuses such a zone, so a patch by filter would change only some partitions."""
+    """Whether an operand has a zone that a leader of 0.3.0 refuses. A patch by filter would then apply only in part."""
     if opcode == COMPARE_FIELD:
         operands = [decode_relation(requested)[2]]
     else:

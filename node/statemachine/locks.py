@@ -1,4 +1,7 @@
-"""Which locks a command needs, and which parts of transactions hold them. See docs/internals/transactions.md."""
+"""The locks that a command needs, and the transaction parts that hold them. See docs/internals/transactions.md.
+
+An *attempt* is one try to commit a transaction. A *part* is what it prepares in one partition.
+"""
 
 from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple, TypeAlias
@@ -13,7 +16,7 @@ KEYLESS_KINDS = frozenset((TRANSACT, CHECK_RANGES, *GROUP_KINDS))
 
 
 class ClaimName(NamedTuple):
-    """The lock of a claim. That of a record is named by its key."""
+    """The name of a claim's lock. A record's lock is named by its key."""
 
     entry: bytes
 
@@ -24,7 +27,7 @@ Wanted: TypeAlias = Mapping[LockName, bool]
 
 
 def wanted_locks(command: ParsedCommand) -> dict[LockName, bool]:
-    """What no other attempt may hold when the command is applied. A range has no keys of its own."""
+    """The locks that no other attempt may hold when the command is applied. A range has no keys of its own."""
     wanted: dict[LockName, bool] = {}
     if command.step is not None and command.step_kind == "prepare":
         prepare = command.step.prepare
@@ -43,7 +46,7 @@ def wanted_locks(command: ParsedCommand) -> dict[LockName, bool]:
 
 
 class Locks:
-    """The locks of parts. Those of one attempt never conflict."""
+    """The locks that prepared parts hold. Locks of the same attempt never conflict."""
 
     def __init__(self) -> None:
         self.holders: dict[LockName, dict[bytes, bool]] = {}

@@ -1,4 +1,4 @@
-"""Which commands a frozen cluster and a standby refuse. See docs/internals/backup.md.
+"""The *mode* of a cluster (normal, frozen or standby), and the commands that it refuses. See docs/internals/backup.md.
 
 Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it.
 """
@@ -13,11 +13,11 @@ ALWAYS_ALLOWED = READING_KINDS | {*KEEPING_HISTORY, INDEX_RECORD, INDEX_RECORD |
 """Reads, watches, expiry and the builds of indexes go on in any mode."""
 
 SLOTS_MAX = 16
-"""Only four can have a journal, so the one that gives way has long been dead."""
+"""Backup destinations. Only four can have a journal, so the slot that is evicted has long been dead."""
 
 
 def commit_mode(state: GroupState, mode: GroupMode) -> None:
-    """For the system group. Of two callers that have seen the same step, only one succeeds."""
+    """Change the mode in the system group. Of two callers that have seen the same step, only one succeeds."""
     if mode.step == state.mode.step + 1:
         set_cluster_mode(state, mode)
 
@@ -30,7 +30,7 @@ def set_cluster_mode(state: GroupState, mode: GroupMode) -> None:
 
 
 def commit_slot(state: GroupState, slot: Slot) -> None:
-    """For the system group. A journal has one destination, so another name for it renames its slot."""
+    """Store a backup slot in the system group. A journal has one destination, so a new name renames its slot."""
     if state.mode.kind == GroupMode.KIND_STANDBY:
         return
     replaced = [each for each in state.slots if each.name == slot.name or each.journal == slot.journal]
@@ -45,7 +45,7 @@ def commit_slot(state: GroupState, slot: Slot) -> None:
 
 
 def adopt_mode(state: GroupState, mode: GroupMode) -> None:
-    """For a partition, which gets the modes that the system group has committed, in any order."""
+    """Let a partition adopt a mode that the system group has committed. Modes may arrive in any order."""
     if mode.step > state.mode.step or mode.cluster_id != state.mode.cluster_id:
         state.mode.CopyFrom(mode)
         if not mode.stops_expiry:

@@ -131,7 +131,7 @@ RESTORED_HEAD = Struct(">?QQ")
 """Whether a RESTORE replaces another record, and the version and the create version of its own."""
 _RESTORE_START = Struct(">Q?QQ")
 RESTORED_VERSION_AT, RESTORED_CONTENT_AT = NUMBER_BYTES + 1, _RESTORE_START.size
-"""In a RESTORE without a condition, which begins with its TTL. From the version on it equals the row."""
+"""Offsets in a RESTORE without a condition, which begins with its TTL. From the version on it equals the row."""
 BRANCH_SIZES = Struct(">HH")
 """The numbers of comparisons and of operations for THEN, which follow a TRANSACT. The rest is for OTHERWISE."""
 
@@ -180,7 +180,7 @@ _OPERAND_SIZES = {Operand.NONE: 0, Operand.NUMBER: NUMBER_BYTES, Operand.BRANCHE
 
 @dataclass(frozen=True, slots=True)
 class Opcode:
-    """What is known of a kind of operation without running it. No field has a default, so that each one is decided.
+    """The static properties of a kind of operation. No field has a default, so that each one is decided.
 
     `level` is the feature level that it needs (levels.py). `has_ttl`: a TTL in ms precedes the operand, 0 for none.
     `needs_space`: the records may grow, so a full disk rejects it.
@@ -226,7 +226,7 @@ READING_KINDS = frozenset(
     kind | mark for kind, opcode in OPCODES.items() if opcode.acts is Acts.NEVER for mark in (0, CONDITIONAL)
 )
 CONTENT_KEEPING_KINDS = READING_KINDS | {kind | mark for kind in (TOUCH, REFUSE) for mark in (0, CONDITIONAL)}
-"""These leave the value and the index entries of a record as they are."""
+"""The kinds that leave the value and the index entries of a record as they are."""
 GROUP_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.ON_GROUP)
 
 _BARE_SIZES = {
@@ -327,7 +327,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
 
 
 def parse_command(encoded: bytes) -> ParsedCommand:
-    """Raises UnknownCommand if the command is invalid or has parts that this version does not know.
+    """Decode a command. Raises UnknownCommand if it is invalid or has parts that this version does not know.
 
     Leaders call it before they append the command of another node, because a command in the log that can't be parsed
     stops every replica.
@@ -380,7 +380,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
 
 
 def _with_step(command: ParsedCommand, encoded_step: bytes, logged: bytes) -> ParsedCommand:
-    """Raises UnknownCommand."""
+    """Add the step of a transaction to a parsed command. Raises UnknownCommand."""
     step, operations = parse_step(encoded_step, command.request_id, is_resolve=command.is_resolve), command.operations
     kind = step.WhichOneof("kind")
     assert kind is not None, "a step without a kind is not valid"
@@ -657,7 +657,7 @@ def encode_transaction(
 
 
 def encode_operation(kind: int, key: bytes, content: bytes = b"", condition: Condition | None = None) -> bytes:
-    """`content` is the TTL, if the opcode has one, and the operand."""
+    """Encode any operation. `content` is the TTL, if the opcode has one, and the operand."""
     if condition is not None:
         kind |= CONDITIONAL
         content = _CONDITION.pack(*condition) + content

@@ -1,6 +1,6 @@
-"""The prepared parts and the decisions of a partition: their rows, and the locks that follow from them.
+"""Stores a partition's prepared transaction parts and commit decisions, and the locks that follow from them.
 
-What is in memory here is a function of the rows, so a restart or a snapshot computes it again.
+The state in memory is derived from the rows, so a restart or a snapshot transfer computes it again.
 """
 
 from collections.abc import Iterable, Iterator
@@ -61,7 +61,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Parts:
-    """`prepared` is by the id of the part, `decisions` by that of the attempt. Its methods raise Damaged."""
+    """The `prepared` parts by part id, and the `decisions` by attempt id. The methods raise Damaged."""
 
     def __init__(self, *, group: int, state: GroupState, reader: Reader | None) -> None:
         self.prepared: dict[bytes, Part] = {}
@@ -96,7 +96,7 @@ class Parts:
         return min(keys, default=None)
 
     def add(self, row: PreparedPart, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> None:
-        """`wanted` are the `wanted_locks` of the command."""
+        """Store a prepared part and take its locks, which are the `wanted_locks` of the command."""
         staged.changes[self._part_prefix + command.request_id] = stored = add_checksum(row.SerializeToString())
         self._state.prepared_parts += 1
         self._state.prepared_bytes += len(stored)
@@ -148,7 +148,7 @@ class Parts:
 
 
 def explicit_names_in(operations: Iterable[Operation]) -> dict[str, bytes]:
-    """See `Part`."""
+    """The indexes in which operations would add explicit entries, each with one of the keys."""
     names: dict[str, bytes] = {}
     for kind, key, rest in operations:
         content = record_content(kind, rest)

@@ -1,6 +1,6 @@
-"""The operand of a PATCH, as the client has sent it and as the leader has computed it.
+"""The operand of a PATCH, as the client has *requested* it and as the leader has *computed* it.
 
-See docs/internals/query-execution.md.
+A result applies only if its *guard*, a hash of the old value, still matches. See docs/internals/query-execution.md.
 
     requested   flags (1) | size of the merge patch (4) | merge patch | the numbers to add, a JSON object of texts
     computed    flags with COMPUTED (1) | result
@@ -91,12 +91,12 @@ class OtherBase(NotApplied):
 
 
 def encode_requested(merge: bytes, add: Mapping[str, str], *, upsert: bool) -> bytes:
-    """The paths are sorted, because all attempts must have the same fingerprint (P3)."""
+    """The requested form of a PATCH. The paths are sorted, so that all attempts have one fingerprint (P3)."""
     return _HEAD.pack(UPSERT if upsert else 0, len(merge)) + merge + msgspec.json.encode(dict(sorted(add.items())))
 
 
 def is_valid_requested(operand: bytes) -> bool:
-    """Checks what replicas read of it."""
+    """Whether the part of a requested PATCH that replicas read is valid."""
     return len(operand) >= _HEAD.size and operand[0] in (0, UPSERT)
 
 
@@ -125,7 +125,7 @@ def encode_edited(merge: bytes, edited: Edited, *, upsert: bool, replaces_ttl: b
 
 
 def is_valid_edited(operand: bytes) -> bool:
-    """Checks what replicas read of it."""
+    """Whether the part of a requested EDIT that replicas read is valid."""
     return len(operand) >= _HEAD.size and not operand[0] & ~(UPSERT | REPLACES_TTL)
 
 
@@ -178,7 +178,7 @@ def decode_filtered(requested: bytes) -> tuple[Filter, bytes]:
 
 
 def guard_of(row: bytes) -> bytes:
-    """Stands for the value in a row without an expiry. A patch depends on nothing else of it."""
+    """The hash of the value in a row without an expiry. A patch depends on nothing else of the row."""
     return xxh3_128_digest(value_of(row[ROW_HEAD_BYTES:])) if row else NO_RECORD
 
 

@@ -1,7 +1,7 @@
-"""What a leader is asked for by any scan, query, count or aggregate: a source, a test, a result and limits.
+"""Describes any scan, query, count or aggregate that a leader runs: a source, a test, a result and limits.
 
-These are structs because each layer narrows them, and `dataclasses.replace` would be a twentieth of a small query.
-See docs/internals/query-execution.md.
+A *pair* is an index value with a record's key, or in a scan only the key. These are structs because each layer narrows
+them, and `dataclasses.replace` would be a twentieth of a small query. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -47,7 +47,7 @@ class Branch(Struct, frozen=True):
     is_compound: bool = False
     merged_fields: int = 0
     narrow_ranges: Sequence[Bounds] | None = None
-    """If known, those for a record whose entries all have one value in the field at `narrowed_place`."""
+    """If known, the ranges for a record whose entries all have one value in the field at `narrowed_place`."""
     narrowed_place: int = 0
 
 
@@ -60,7 +60,7 @@ class Source(Struct, frozen=True):
     ranges: Sequence[Bounds] = ()
     """If there are any, only these parts of `bounds` are read."""
     merged_fields: int = 0
-    """So many leading fields are no part of the pairs and their order (merged_ranges.py)."""
+    """The number of leading fields that are left out of the pairs and their order (merged_ranges.py)."""
     all_indexes: bool = False
     """The entries of all indexes, from `bounds.start` on. Only a count reads them."""
     declared: Mapping[str, int] = MappingProxyType({})
@@ -70,14 +70,14 @@ class Source(Struct, frozen=True):
     united: Sequence[Branch] = ()
     """If there are any, `index` and `ranges` stand for these together (united_indexes.py)."""
     order_fields: int = 0
-    """Unless 0, the `united` indexes are merged in the order of so many fields."""
+    """Unless 0, the `united` indexes are merged in the order of this many fields."""
 
     @property
     def is_merged(self) -> bool:
         return bool(self.merged_fields or self.order_fields)
 
     def by_index(self) -> list["Source"]:
-        """Sources of stored indexes that together have the entries of this one, for united ones from its beginning."""
+        """One source for each stored index that this one reads. United indexes are read from their beginning."""
         if not self.united:
             return [self]
         whole = replace(self, bounds=Bounds(b"", b""), united=(), order_fields=0)
@@ -92,7 +92,7 @@ class Source(Struct, frozen=True):
 
     @property
     def before_keys(self) -> bytes | None:
-        """What all pairs have before their keys. None if that differs, so that a write can move a record among them."""
+        """The bytes that precede the key in every pair. None if they differ, so that a write can move a record."""
         if not self.index:
             return None if self.all_indexes else b""
         value, end, _ = self.bounds.start.partition(END)
@@ -100,14 +100,14 @@ class Source(Struct, frozen=True):
         return value + END if end and value + END < self.bounds.end <= value + AFTER_END else None
 
     def ranges_in_order(self) -> list[Bounds]:
-        """What is within `bounds` of the `ranges`, in the order of the matches."""
+        """The `ranges` cut to the `bounds`, in the order of the matches."""
         low, high = self.bounds
         cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in self.ranges]
         kept = [each for each in cut if not each.end or each.start < each.end]
         return kept[::-1] if self.descending else kept
 
     def portions_of(self, ranges: Sequence[Bounds], count: int) -> Iterator[list[Bounds]]:
-        """So many of its ranges at a time, all of one stored index."""
+        """Split ranges into lists of at most `count`, each within one stored index."""
         for _, of_one_index in groupby(ranges, lambda each: each.start[:1] if self.united else b""):
             listed = list(of_one_index)
             yield from (listed[first : first + count] for first in range(0, len(listed), count))
@@ -133,13 +133,13 @@ class RecordTest(Struct, frozen=True):
     filter: Filter | None = None
     """On the value of the record (filtered_queries.py)."""
     entries: Callable[[bytes], bool] | None = None
-    """False for a pair whose record can't meet the filter, and needs not be read. Only the leader sets it."""
+    """Rejects a pair whose record can't meet the filter, and need not be read. Only the leader sets it."""
     skip_to: Callable[[bytes], bytes] | None = None
-    """For a pair that `entries` rejects: the edge up to which it rejects all following pairs too. Else empty."""
+    """Maps a pair that `entries` rejects to the edge up to which it rejects all further ones, or to no bytes."""
     is_covered: bool = False
-    """For a count: each selected entry proves the filter, unless it is from a nested array (covered_filters.py)."""
+    """Whether a count may trust each selected entry that is not from a nested array (covered_filters.py)."""
     needs_gapless_index: bool = False
-    """For `$ne: null`: leaders refuse the query if a match may have no entry (index_gaps.py)."""
+    """Whether leaders refuse the query if a match of `$ne: null` may have no entry (index_gaps.py)."""
 
 
 class AggregateSpec(NamedTuple):
@@ -160,7 +160,7 @@ class CountProgress(NamedTuple):
 
 
 class SortIndex(Struct, frozen=True):
-    """The source of a sort is a whole index whose first `shared_fields` give the order (leader/indexed_sorts.py).
+    """An index that a sort reads whole, and whose first `shared_fields` give the order (leader/indexed_sorts.py).
 
     The index lacks the records without a first value, which a scan of `key_prefix` finds.
     """
@@ -174,7 +174,7 @@ class SortIndex(Struct, frozen=True):
 
 
 class Sorting(Struct, frozen=True):
-    """The matches get pairs of these fields, and come in their order (query/leader/sorting.py).
+    """A sort on the leader: the matches get pairs of these fields, and come in their order (query/leader/sorting.py).
 
     `descending` is the direction of the first field, and those at the `inverted` places have the other. The source
     gives the direction of the page, which differs for a previous one.
@@ -214,7 +214,7 @@ class PageLimits(Struct, frozen=True):
     matches_max: int
     bytes_max: int
     examined_max: int = 0
-    """A query whose test skips pairs ends early after so many."""
+    """A query whose test skips pairs ends early after examining this many."""
 
 
 class QuerySpec(Struct, frozen=True):
@@ -241,7 +241,7 @@ class QuerySpec(Struct, frozen=True):
 
     @property
     def page_bounds(self) -> Bounds:
-        """Those of the pairs in the answer. A sort reads its whole source for each page."""
+        """The bounds of the pairs in the answer. A sort reads its whole source for each page."""
         return (self.result.sorting or self.source).bounds
 
     def with_page_bounds(self, bounds: Bounds) -> "QuerySpec":

@@ -56,7 +56,7 @@ class FullQuotas:
     def refuse(
         self, operations: Sequence[Operation], additions: Sequence[Addition], read: Callable[[bytes], bytes]
     ) -> Sliced[tuple[list[Operation], list[Addition]]]:
-        """The operations, which have their additions, and these additions, with a refusal for each that grows a record.
+        """Return the operations and their additions, with a refusal in place of each that makes a record larger.
 
         Each is compared with the record before the command, which `read` returns. So those that pass leave no record
         larger, whichever conditions hold. Patches are left to their rehearsal. Raises Damaged.
@@ -100,7 +100,7 @@ def quota_error(refusal: str, log_time_ms: int) -> RingholdError:
 
 
 def quota_exceeded(refused: str, details: dict[str, str]) -> RingholdError:
-    """It does not say how much is used, because the user may have rights on only a part of the prefix."""
+    """The error for a full quota. It omits the usage, because the user may have access to only part of the prefix."""
     message = (
         f"the prefix {format_key(bytes_in(details, 'prefix'))} has used up its quota of {details['limit']} bytes, and "
         f"{refused} would add to it: delete records there, or have the quota raised"

@@ -53,7 +53,7 @@ DIGEST_BYTES = 16
 
 
 class RangeDigest:
-    """Of the pairs of a shard in some ranges, in ascending order, and the versions of their records."""
+    """A digest of a shard's pairs in some ranges, in ascending order, and of the versions of their records."""
 
     def __init__(self) -> None:
         self._hash = blake2b(digest_size=DIGEST_BYTES)
@@ -96,7 +96,7 @@ def ranges_in(read: ReadRanges) -> list[Bounds]:
 
 
 def is_in_ranges(pair: bytes, ranges: Sequence[Bounds]) -> bool:
-    """The ranges are disjoint and in ascending order.
+    """Whether a pair is in one of the ranges, which are disjoint and in ascending order.
 
     >>> [is_in_ranges(pair, [Bounds(b"b", b"c"), Bounds(b"d", b"")]) for pair in (b"a", b"b", b"c", b"e")]
     [False, True, False, True]
@@ -109,7 +109,7 @@ def is_in_ranges(pair: bytes, ranges: Sequence[Bounds]) -> bool:
 
 
 def can_be_read(read: ReadRanges, indexes: DeclaredIndexes, reader: Reader | StagedBatch) -> bool:
-    """Only a ready index has all entries. The prefixes are those for which the user's permissions were checked."""
+    """Whether the index is ready, and the prefixes are still those for which the user's permissions were checked."""
     if not read.index:
         return all(map(keys_with_prefix(read.prefix).includes, ranges_in(read)))
     outline = indexes.outline(reader)
@@ -139,17 +139,17 @@ def prepared_entries(writes: Sequence[Operation]) -> list[bytes] | None:
 
 @dataclass(slots=True)
 class Comparing:
-    """The comparison of one command. It changes nothing, so a replica that has lost this begins it again."""
+    """The progress of one command's comparison. It changes nothing, so a replica that loses it starts again."""
 
     command: ParsedCommand
     staged: StagedBatch
-    """That of the present slice."""
+    """The batch of the current slice."""
     steps: Iterator[bool] = field(init=False)
     passed: int = 0
     passed_bytes: int = 0
     tested_entries: int = 0
     prepared_writes: dict[bytes, dict[bytes, list[Operation]]] = field(default_factory=dict)
-    """By part and key, so that several queries parse a part only once."""
+    """The prepared writes by part and key, so that several queries parse a part only once."""
 
     @property
     def is_within_limits(self) -> bool:
@@ -157,7 +157,7 @@ class Comparing:
 
 
 class RangeChecks:
-    """The operations CHECK_RANGES of one partition."""
+    """Evaluates the CHECK_RANGES operations of one partition."""
 
     def __init__(self, *, group: int, state: GroupState, parts: Parts, indexes: DeclaredIndexes) -> None:
         self._group = group

@@ -136,7 +136,7 @@ class RecordStateMachine:
         self._parsed: dict[int, tuple[LogEntry, list[ParsedCommand]]] = {}
         """The commands of entries that are not applied yet, by index. Another entry may have taken an index since."""
         self._proposed_steps: dict[bytes, ParsedCommand] = {}
-        """By their bytes. Only a leader has some."""
+        """The parsed transaction steps that this leader has proposed, by their bytes."""
         self._progress = EntryProgress(0, [])
 
     def claims_stored(self, entry: bytes) -> int:
@@ -332,7 +332,7 @@ class RecordStateMachine:
         return self.transactions.prepare(command, wanted, staged)
 
     def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
-        """These commands need no stored outcome, because they can be repeated. None after a pause."""
+        """Apply a backup command, which can be repeated and so needs no stored outcome. None after a pause."""
         if not self.transactions.finish_committed(command.marker.committed, staged):
             return None
         if command.HasField("mode"):
@@ -422,7 +422,7 @@ class RecordStateMachine:
         return b"" if stored is None else verify_checksum(stored)
 
     def _remove_all_expired(self, keys: Sequence[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Returns False after a pause. It passes a key first, because finding its place may take a whole slice."""
+        """Remove the expired records under the keys. False after a pause, which comes only after some progress."""
         while self.state.expiring_keys and progress.operations < len(keys):
             self._remove_expired(keys[progress.operations], staged)
             progress.operations += 1
@@ -478,7 +478,7 @@ class RecordStateMachine:
         return effects
 
     def _evaluate_claimed(self, grants: Grants, operation: Operation, staged: StagedBatch) -> bytes:
-        """As `_evaluate`, but the operation is refused if it would duplicate a value in a unique index."""
+        """Apply an operation like `_evaluate`, but refuse it if it would duplicate a value in a unique index."""
         before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
         effect = self._evaluate(operation, tentative)
         if refusal := self._unique.refusal(tentative, staged, grants):
@@ -533,7 +533,7 @@ class RecordStateMachine:
         return Expiries(old_ms=as_live(old_ms, now_ms), new_ms=as_live(new_ms, now_ms))
 
     def _restore_new(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
-        """What `_evaluate` does with the usual command of a restore, but faster: new records without a TTL, unwatched.
+        """The fast path of a restore, for new records without a TTL that nobody watches. It equals `_evaluate`.
 
         Returns the effects. For any other command it changes nothing, and returns none.
         """
@@ -674,7 +674,7 @@ def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:
 
 
 def version_of(row: bytes) -> int:
-    """Raises Damaged if the row can't be read."""
+    """The version in the payload of a row. Raises Damaged."""
     try:
         return decode_row(row).version
     except ValueError as error:

@@ -1,6 +1,6 @@
 """Runs a command on the rows that a leader expects, to compute its patches. See docs/internals/query-execution.md.
 
-Nothing here decides an outcome. If a rehearsal differs from what the replicas do, a guard fails.
+Nothing here decides an outcome. If a rehearsal differs from what the replicas do, a guard fails (patches.py).
 """
 
 from collections.abc import Callable, Sequence
@@ -91,7 +91,7 @@ class NoMatch(Exception):
 
 
 class Rehearsal:
-    """One run of one command. `read` returns the expected row of a key without its expiry, or no bytes.
+    """A dry run of one command. `read` returns the expected row of a key without its expiry, or no bytes.
 
     `changes` has the rows afterwards. Their versions follow `revision`, which is right if no other command is pending.
     `step` is that of the command.
@@ -146,7 +146,7 @@ class Rehearsal:
         return True
 
     def _step(self, _position: int, operation: Operation) -> Sliced[bool]:
-        """Returns False if the operation is refused."""
+        """Run one operation. Returns False if it is refused."""
         if operation[0] == REFUSE:
             return False
         row = self._row(operation[1])
@@ -154,7 +154,7 @@ class Rehearsal:
         return self._change(operation, row)
 
     def _work_of(self, operation: Operation, row: bytes) -> int:
-        """Only the check of a unique index parses entries, and a patch, which keeps the explicit ones."""
+        """The work of an operation. Only unique checks and patches, which keep explicit entries, parse the entries."""
         if self._grants:
             return ROW_WORK + parsing_work(row) + parsing_work(operation[2])
         return ROW_WORK + (parsing_work(row) if operation[0] in PATCH_KINDS else len(row))
@@ -199,7 +199,7 @@ class Rehearsal:
 
 
 class PatchingRehearsal(Rehearsal):
-    """Also computes each patch that it reaches. `logged_bytes` is the size of the command without their results."""
+    """A rehearsal that computes each patch that it reaches. `logged_bytes` is the command's size without results."""
 
     def __init__(
         self,
@@ -258,7 +258,7 @@ class PatchingRehearsal(Rehearsal):
         return False
 
     def _count_long_lists(self, key: bytes, old_row: bytes) -> None:
-        """Replicas write their index rows without a pause, so the patches after too many of them are refused."""
+        """Refuse further patches after too many unique values in long lists, which replicas write without a pause."""
         if self._unique_names is not None and key in self.changes and (names := self._unique_names.on_key(key)):
             new_row = self.changes[key]
             self._long_list_values += long_list_values(old_row[ROW_HEAD_BYTES:], new_row[ROW_HEAD_BYTES:], names)
@@ -273,7 +273,7 @@ class PatchingRehearsal(Rehearsal):
         return encode_result(row, OVER_QUOTA, refusal) if refusal else result
 
     def _result(self, operation: Operation, row: bytes) -> Sliced[bytes | None]:
-        """None if it is beyond the limits of the command, as all further ones are then."""
+        """Compute the result of a patch. None if it exceeds the limits of the command, as all later ones then do."""
         kind, _, rest = operation
         requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
@@ -297,7 +297,7 @@ class PatchingRehearsal(Rehearsal):
         return result if self._room >= 0 else None
 
     def _patched(self, operation: Operation, old_value: bytes) -> Sliced[bytes]:
-        """Raises NoMatch, NotPatchable, NotIndexable and TooMuchWork."""
+        """The new content of a record. Raises NoMatch, NotPatchable, NotIndexable and TooMuchWork."""
         kind, key, rest = operation
         requested = split_operation(kind, rest)[2]
         if kind & ~CONDITIONAL == EDIT:
@@ -311,7 +311,7 @@ class PatchingRehearsal(Rehearsal):
         return with_derived(NO_INDEXES, encode_derived(entries)) + value
 
     def _edited(self, requested: bytes, value: bytes) -> Sliced[bytes]:
-        """Raises NoMatch, NotPatchable and TooMuchWork."""
+        """The value after an EDIT. Raises NoMatch, NotPatchable and TooMuchWork."""
         merge, edited = decode_edited(requested)
         try:
             check_edited(merge, edited)
@@ -323,19 +323,19 @@ class PatchingRehearsal(Rehearsal):
         return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
 
     def _compared(self, requested: bytes, value: bytes) -> Sliced[bytes]:
-        """Raises TooMuchWork."""
+        """The content that says whether a COMPARE_FIELD holds. Raises TooMuchWork."""
         path, operator, operand = decode_relation(requested)
         field = yield from self._patcher.field_sliced(value, path)
         return NO_INDEXES + (HOLDS if field_relates(field, operator, operand) else FAILS)
 
     def _filtered(self, requested: bytes, value: bytes) -> Sliced[bytes]:
-        """Raises TooMuchWork."""
+        """The content that says whether the filter of a DELETE_FILTERED matches. Raises TooMuchWork."""
         wanted, conditions = decode_filtered(requested)
         yield len(requested)
         return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
-        """Raises TooMuchWork. For the first record, only a pattern that takes seconds can cause that."""
+        """Whether a value matches. Raises TooMuchWork; for the first record only if a pattern takes seconds."""
         if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
         steps = wanted.matches_sliced(value)
@@ -358,7 +358,7 @@ def is_refused_delete(operation: Operation) -> bool:
 
 
 def entries_in(content: bytes) -> set[bytes]:
-    """Raises Damaged."""
+    """The encoded index entries of a content. Raises Damaged."""
     try:
         return set(split_indexes(content))
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""Which versions the records of a backup may keep, so that the version of no key goes back.
+"""Decides whether a restored record may keep its version from the backup. A key's version must never go back.
 
 A restore first raises the revision of the partition. No record here has had one of the versions that this skips, so
 restored records may take them. Any other one gets the next revision. See docs/internals/backup.md.
@@ -45,6 +45,6 @@ def versions_may_return(state: GroupState) -> bool:
 
 
 def note_deleted(state: GroupState, row: bytes) -> None:
-    """If the row was written after the restore began, nothing shows any longer that its key had a later version."""
+    """Stop keeping restored versions if a deleted row is newer than the restore: its later version leaves no trace."""
     if state.skipped_after < state.skipped_until < int.from_bytes(row[1:9], "big"):
         state.skipped_after = state.skipped_until

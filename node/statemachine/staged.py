@@ -43,7 +43,7 @@ class StagedBatch:
         self.postpone_at_work: float = reader.postpone_at_work if isinstance(reader, StagedBatch) else inf
         """Index rows that would raise the work of `cost` above this are left to later batches (index_rows.py)."""
         self.cost: Cost = reader.cost if isinstance(reader, StagedBatch) else Cost()
-        """Of the changes. Those that are discarded have taken their time, too."""
+        """The cost of the changes, including discarded ones, which have taken their time too."""
         self.changed_by: list[tuple[int, int]] = []
         """The positions of costly commands in the entry that is being applied, each with its `Cost.changed`."""
         self.is_awaited = True
@@ -96,7 +96,7 @@ class StagedBatch:
                 return
 
     def scan(self, start: bytes, end: bytes, *, limit: int, bytes_max: int = 0) -> list[Row]:
-        """As `Reader.scan`, ascending. Slow, because it reads the whole batch."""
+        """Scan ascending like `Reader.scan`, with the changes of the batch. Slow, because it reads the whole batch."""
         changed = {key: value for key, value in self.changes.items() if start <= key < end}
         stored: dict[bytes, bytes] = {}
         size = 0

@@ -1,7 +1,7 @@
-"""The steps of transactions over partitions, as commands carry them. See docs/internals/transactions.md.
+"""Parses and checks the *steps* of cross-partition transactions, such as prepare, decide and finish.
 
-Every replica runs this for every step. A repeated field is read as `field[:]`, because a loop over the field itself
-ends with an exception inside of protobuf, which costs more than the rest of a short loop.
+See docs/internals/transactions.md. Every replica runs this for every step, so a repeated field is read as `field[:]`:
+a loop over the field itself ends with an exception inside protobuf, which costs more than the rest of a short loop.
 """
 
 from collections.abc import Iterable, Sequence
@@ -43,7 +43,7 @@ CANDIDATES_MAX = 4
 """The new entries of one command, and its keys that may compete for one. They bound attempts and claims."""
 
 GAINED_MAX = GRANTS_MAX + 1
-"""The gained entries that a branch lists. Among so many one lacks its grant, so further ones would change nothing."""
+"""The gained entries that a branch lists. Of this many, one lacks its grant, so more would change nothing."""
 
 KEYS_PER_PART_MAX = 2 * GRANTS_MAX
 PARTS_MAX = TRANSACTION_OPERATIONS_MAX + GRANTS_MAX
@@ -120,7 +120,7 @@ def is_valid_decision(decision: Decision) -> bool:
 
 
 def is_valid_report(report: Report) -> bool:
-    """Whether the steps that are made of it can be parsed."""
+    """Whether replicas can parse the steps that a gateway builds from this report."""
     for branch in (report.then, report.otherwise):
         if branch.refusal and not is_refusal(branch.refusal):
             return False

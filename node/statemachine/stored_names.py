@@ -15,7 +15,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
 from ..storage.keyspace import END, escape, split_component
 
 SEPARATOR = "\x1f#"
-"""It is stored in rows and keys, so it must never change."""
+"""The separator is stored in rows and keys, so it must never change."""
 
 _WITH_ID = re.compile(rf"(.+){SEPARATOR}([1-9][0-9]{{0,18}})", re.DOTALL)
 
@@ -44,7 +44,7 @@ def rebuilt_id_in(edges: Sequence[bytes]) -> int:
 
 
 def with_rebuilt_id(edges: Sequence[bytes], rebuilt_id: int) -> tuple[bytes, ...]:
-    """The same ranges of entries, in another index of the same public name."""
+    """Move ranges of entries to another index of the same public name."""
     name = public_name(split_component(edges[0])[0].decode())
     escaped = escape(join_stored_name(name, rebuilt_id).encode()).removesuffix(END)
     name_end = edges[0].index(END)

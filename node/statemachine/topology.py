@@ -70,7 +70,7 @@ class TopologyOutcome:
 
     @staticmethod
     def decode(encoded: bytes) -> "TopologyOutcome":
-        """Raises msgspec.DecodeError if `encode` did not write these bytes."""
+        """The inverse of `encode`. Raises msgspec.DecodeError."""
         return msgspec.json.decode(encoded, type=TopologyOutcome)
 
 
@@ -93,7 +93,7 @@ class TopologyStateMachine:
             _parse(encoded)
 
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
-        """None, because the topology is in memory. See `StateMachine`."""
+        """No keys, because the topology is in memory. See `StateMachine`."""
         return []
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes]:

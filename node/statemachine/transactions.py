@@ -1,5 +1,6 @@
 """Applies the steps of transactions over partitions: prepare, decide, finish and inquire (P16).
 
+A *part* locks its keys and reports what it found. The *home* partition decides, which fixes the *fate* of each part.
 docs/internals/transactions.md has the protocol, and why it is safe.
 """
 
@@ -40,11 +41,11 @@ from .unique_entries import UniqueEntries
 _REFUSED_EFFECTS = frozenset(bytes([each]) for each in REFUSED)
 
 NOT_AWAITED = b""
-"""In place of the outcome of a prepare that no caller waits for. No gateway could take it for a report."""
+"""Replaces the outcome of a prepare that no caller waits for. No gateway could take it for a report."""
 
 
 class Transactions:
-    """The steps in one partition. Its methods raise Damaged."""
+    """Applies the transaction steps of one partition. The methods raise Damaged."""
 
     def __init__(
         self,
@@ -95,7 +96,7 @@ class Transactions:
         return not self._dedupe.is_in_window(anchor_ms) or self._dedupe.stored(attempt, anchor_ms, staged) is not None
 
     def tombstone_key(self, decide: ParsedCommand) -> bytes:
-        """What `has_ended` reads for a command that decides."""
+        """The key of the tombstone that `has_ended` reads for a deciding command."""
         assert decide.step is not None
         return self._dedupe.key_of_id(decide.step.attempt, decide.step.decide.attempt_anchor_ms)
 
@@ -132,7 +133,7 @@ class Transactions:
         return self._prepared(self._report(command, staged))
 
     def _report(self, command: ParsedCommand, staged: StagedBatch) -> Report:
-        """What a part finds. This changes nothing, so a replica may leave it out. Raises OtherBase."""
+        """Try a part and report what it finds. This changes nothing, so a replica may skip it. Raises OtherBase."""
         assert command.step is not None
         report = self._try_branches(command, staged) if command.operations else Report()
         for claim in command.step.prepare.claims[:]:
@@ -223,7 +224,7 @@ class Transactions:
         return outcome
 
     def _finish_unprepared(self, part_id: bytes, anchor_ms: int, fate: "Fate", staged: StagedBatch) -> bytes:
-        """The part is finished already, or its prepare may still arrive and must then lock nothing."""
+        """Finish a part that is not prepared: it is finished already, or its late prepare must lock nothing."""
         if (stored := self._dedupe.stored(part_id, anchor_ms, staged)) is not None:
             return stored
         if fate != FATE_ABORT:
@@ -242,7 +243,7 @@ class Transactions:
         return True
 
     def _commit(self, command: ParsedCommand, fate: "Fate", staged: StagedBatch) -> bytes:
-        """Nothing can refuse the branch now: its conditions have held, and its reads have been counted.
+        """Apply the chosen branch of a part. Nothing can refuse it now: its conditions held, and its reads are counted.
 
         They are not checked again, because the versions of its own writes are others than when it was prepared.
         """
@@ -261,7 +262,7 @@ class Transactions:
         return encode_outcome(Verdict.APPLIED, self._state.log_time_ms, bytes(8), version, branch + b"".join(effects))
 
     def _inquire(self, part_id: bytes, attempt: bytes, anchor_ms: int, staged: StagedBatch) -> bytes:
-        """APPLIED with the branch if the part commits. Otherwise ABORTED, and from now on it never will."""
+        """Answer APPLIED with the branch if the part commits. Otherwise answer ABORTED, which is then final."""
         decision = self._parts.decisions.get(attempt)
         if decision is not None and any(part.id == part_id for part in decision.parts):
             branch = THEN if decision.fate == FATE_THEN else OTHERWISE

@@ -1,6 +1,7 @@
 """The entries of a partition's records in unique indexes, and the claims that it stores for all partitions (P16).
 
-A record may gain an entry only in a command whose attempt has locked its claim. See docs/internals/transactions.md.
+A *claim* lists the keys that may hold a value. A record may gain an entry only in a command whose attempt has locked
+its claim; the command then carries a *grant* for it. See docs/internals/transactions.md.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -39,7 +40,7 @@ from .staged import StagedBatch
 from .steps import CANDIDATES_MAX, GRANTS_MAX
 
 Grants: TypeAlias = Mapping[bytes, Grant]
-"""By entry."""
+"""The grants of a command, by index entry."""
 
 SINGLE_LOOKUPS_MAX = 8
 
@@ -74,7 +75,7 @@ class UniqueEntries:
         self._claims_stored = [0] * CLAIM_COUNTERS
 
     def claims_stored(self, entry: bytes) -> int:
-        """Grows with each change of this claim, so that a reader can tell that there was none. It is not stored."""
+        """A counter in memory that grows with each change of this claim, so a reader can tell that there was none."""
         return self._claims_stored[xxh3_64_intdigest(entry) % CLAIM_COUNTERS]
 
     def names(self, staged: StagedBatch) -> frozenset[bytes]:
@@ -82,7 +83,7 @@ class UniqueEntries:
         return self._indexes.outline(staged).unique_names
 
     def names_on(self, key: bytes, staged: StagedBatch) -> tuple[bytes, ...]:
-        """Those of `names` in which this record can have entries."""
+        """The escaped names of the unique indexes in which this record can have entries."""
         return tuple(self._indexes.outline(staged).unique_names_by_prefix.on_key(key))
 
     def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:
@@ -147,7 +148,7 @@ class UniqueEntries:
         return Claim() if stored is None else decode_message(Claim, stored)
 
     def store_claim(self, claim: Claim, staged: StagedBatch) -> None:
-        """One without keys is deleted."""
+        """Store a claim, or delete it if it has no keys."""
         place = self._claim_prefix + claim.entry
         keys = claim.keys[:]
         count = self._state.claims + bool(keys) - (staged.get(place) is not None)
@@ -159,7 +160,7 @@ class UniqueEntries:
 
 
 def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
-    """A command can have thousands, and no pause between them. So they are read together, and end the slice (P8)."""
+    """Prefetch index rows and charge for them (P8), because a command can look up thousands without a pause."""
     if len(index_keys) > SINGLE_LOOKUPS_MAX:
         staged.prefetch(index_keys)
         staged.cost.work += len(index_keys) * ROW_WORK

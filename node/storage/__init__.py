@@ -1,1 +1,1 @@
-"""The ordered engine below a node, behind one Protocol."""
+"""The ordered key-value engines of a node (SQLite, RocksDB, memory), behind the Protocol in engine.py."""

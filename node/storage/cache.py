@@ -1,8 +1,7 @@
 """An engine that keeps recently read rows in memory, so that reads of popular keys need no call to the real engine.
 
 Reads of single rows are the most frequent requests, and the engine call is half of their cost below the network. Only
-`get` uses the cache. A write removes the rows that it changes. See
-docs/internals/reasons.md.
+`get` uses the cache. A write removes the rows that it changes. See docs/internals/reasons.md.
 """
 
 from collections import OrderedDict
@@ -45,7 +44,7 @@ class CachedEngine:
         self._rows: OrderedDict[bytes, bytes] = OrderedDict()
         """To find its first key, a plain dict would walk over all that were evicted since it was last resized."""
         self._first_bytes: set[bytes] = set()
-        """Of the keys that were ever kept: a range without any costs no look at all the others."""
+        """The first bytes of all keys ever cached. Deleting a range with another first byte needs no search."""
         self._bytes = 0
 
     def get(self, key: bytes) -> bytes | None:

@@ -19,7 +19,7 @@ KeyRange: TypeAlias = tuple[bytes, bytes]
 """start <= key < end."""
 
 FurtherKeys: TypeAlias = Callable[[bytes, bytes | None], Sequence[bytes]]
-"""The keys to warm after a key with this value, which may be outdated or damaged. Runs in any thread; never raises."""
+"""The keys to prefetch after a key with this value, which may be stale or damaged. Runs in any thread; never raises."""
 
 
 class EngineFailed(FatalError):
@@ -74,7 +74,7 @@ class WriteBatch:
 
 @dataclass(frozen=True, slots=True)
 class CompactionSpace:
-    """A compaction writes its files before it deletes the old ones.
+    """The free disk space that compactions need, because they write their files before they delete the old ones.
 
     usual_bytes: the free space that compactions need while they keep up with the writes.
 
@@ -140,7 +140,7 @@ class EngineView(Reader, Protocol):
 
 
 class Engine(Reader, Protocol):
-    """Reads return the result of every earlier `write`. After a failure, every call raises EngineFailed.
+    """An ordered map of bytes. Reads see every earlier `write`. After a failure, every call raises EngineFailed.
 
     All methods but `sync` and `checkpoint` are called on the event loop's thread and take microseconds per row. Syncs,
     checkpoints and compactions run in other threads. Opening, `stats` and `close` access the file system.
@@ -159,10 +159,10 @@ class Engine(Reader, Protocol):
     """Whether writing a key, or seeking it, reads the pages that a lookup of it reads, also if it has no row."""
 
     tables: Tables | None
-    """None if rows can be copied to and from this engine only one by one."""
+    """Exports and imports table files. None if rows can be copied to and from this engine only one by one."""
 
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Those of the keys for which `get` may have to wait for the disk. Reads nothing."""
+        """The keys for which `get` may have to wait for the disk. Reads nothing."""
 
     def disk_reads(self) -> int | None:
         """A counter that grows when the calling thread reads from the disk. None if the system does not tell."""
@@ -196,7 +196,7 @@ class Engine(Reader, Protocol):
         """Open a view of the current state."""
 
     async def checkpoint(self, path: Path) -> None:
-        """Write a durable copy of the engine, which can be opened itself, into the new folder `path`.
+        """Write a durable copy of the engine, which can be opened itself, into the new directory `path`.
 
         Raises FileExistsError, or another OSError if the copy can't be written. The engine itself stays usable.
         """
@@ -230,7 +230,7 @@ class Engine(Reader, Protocol):
         """
 
     def close(self) -> None:
-        """Sync, then release all resources, including the lock on the folder. Further calls of `close` have no effect.
+        """Sync, then release all resources, including the lock on the directory. Further calls have no effect.
 
         Raises EngineFailed if the sync fails. After an earlier failure it does not sync.
         """

@@ -1,4 +1,4 @@
-"""The first failure of an engine is final, because the state of the disk is unknown after it.
+"""Classifies and remembers an engine's first failure. It is final, because the state of the disk is then unknown.
 
 After a failed fsync, Linux may mark the affected pages as clean, so that a second fsync succeeds although the data is
 lost (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
@@ -46,7 +46,7 @@ def engine_failure(error: Exception, folder: Path) -> EngineFailed:
 
 
 def _is_damage(error: Exception) -> bool:
-    """A read error (EIO) is no damage: the device may return the correct data later."""
+    """Whether an error shows corrupt files. A read error (EIO) does not: the device may recover."""
     if isinstance(error, sqlite3.Error):
         return _code_of(error) in _DAMAGE_CODES
     return not isinstance(error, OSError) and str(error).startswith(_DAMAGE_WORDS)
@@ -57,7 +57,7 @@ def _code_of(error: sqlite3.Error) -> int:
 
 
 def _is_full(error: Exception, folder: Path) -> bool:
-    """The libraries report a full device in several ways, sometimes as an I/O error, so the free space is checked."""
+    """Whether the device is full. Libraries may report that as an I/O error, so the free space is checked too."""
     if isinstance(error, OSError):
         return error.errno in _FULL_ERRNOS
     if isinstance(error, sqlite3.Error) and _code_of(error) == sqlite3.SQLITE_FULL:

@@ -1,4 +1,4 @@
-"""A lock that reserves a folder for one process.
+"""A lock that reserves a directory for one process.
 
 The lock is a flock, which the system releases when the process ends. The lock file contains the process id, for
 messages only.
@@ -13,17 +13,17 @@ from ...api._internal.host.durability import make_folder, open_for_locking
 
 
 class FolderError(Exception):
-    """The data folder can't be used; the message names the folder and the reason."""
+    """The data directory can't be used; the message names the directory and the reason."""
 
 
 class FolderInUse(FolderError):
-    """Another process has locked the folder."""
+    """Another process has locked the directory."""
 
 
 class FolderLock:
-    """Creates a folder if it is missing, and locks it for this process until `release`.
+    """Creates a directory if it is missing, and locks it for this process until `release`.
 
-    Raises FolderError if the folder can't be created or written, or if another process, named in the message, has
+    Raises FolderError if the directory can't be created or written, or if another process, named in the message, has
     locked it.
     """
 
@@ -50,7 +50,7 @@ class FolderLock:
             raise folder_error(self._folder, error) from error
 
     def _holder(self) -> str:
-        """The process id is missing for a moment after the lock was taken."""
+        """Name the process that holds the lock. Its id is missing for a moment after the lock was taken."""
         number = os.pread(self._file, 20, 0).strip().decode(errors="replace")
         return f"process {number}" if number else "another process"
 

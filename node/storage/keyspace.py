@@ -143,7 +143,7 @@ def vote_key(group: int) -> bytes:
 
 
 def log_summary_key(group: int) -> bytes:
-    """Beside the vote, where every release deletes it with the replica, and none takes it for an entry."""
+    """A key beside the vote, where every release deletes it with the replica, and none takes it for an entry."""
     return vote_key(group) + b"log"
 
 
@@ -376,7 +376,7 @@ def _index_prefixes(groups: tuple[int, ...]) -> list[bytes]:
 
 
 def row_ranges(groups: Iterable[int], bounds: Bounds) -> list[tuple[bytes, bytes]]:
-    """For each group, the range of stored keys of the records whose keys are within `bounds`."""
+    """The range of stored row keys within `bounds`, for each group."""
     if not bounds.end:
         return [(row_key(group, bounds.start), kind_range(Kind.ROW, group).end) for group in groups]
     return [(row_key(group, bounds.start), row_key(group, bounds.end)) for group in groups]

@@ -78,7 +78,7 @@ class Rows:
 
 
 class ColdDisk:
-    """Takes `read_s` for each key that is not among the last `cached_keys`. Scans take no time.
+    """A simulated disk, which takes `read_s` for each key that is not among the last `cached_keys`. Scans are free.
 
     `block` lets that much virtual time pass within the running callback.
     """

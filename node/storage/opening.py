@@ -19,12 +19,12 @@ class EngineUnavailable(ValueError):
 
 
 def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
-    """A child that uses up a CPU quota suspends the node too, whatever its priority. So each needs a whole core."""
+    """How many export processes may run. Each needs a whole core: using up a CPU quota suspends the node too."""
     return min([memory.table_exports, *cgroup_quotas(root)])
 
 
 def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> Engine:
-    """Open or create the engine `kind` in the folder `path`.
+    """Open or create the engine `kind` in the directory `path`.
 
     Raises EngineUnavailable, FolderError (locked or read-only), or EngineFailed (damaged or device full).
     """

@@ -7,10 +7,10 @@ from math import ceil
 
 PAGE_BYTES = 4096
 SMALL_VALUE_BYTES_MAX = 900
-"""As in `sqlite/`, which a node with another engine does not import. A test compares the results with real files."""
+"""Repeated from `sqlite/`, which a node with another engine does not import. A test compares with real files."""
 
 FILL_FACTOR = 1.25
-"""For pages that are not full, and for the inner pages of the tree."""
+"""The overhead for pages that are not full, and for the inner pages of the tree."""
 
 CELL_BYTES = 8
 """The lengths of key and value, and the pointer to them."""

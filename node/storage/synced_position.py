@@ -50,7 +50,7 @@ class EnginePosition(NamedTuple):
         return self.engine_id >> CHANCE_BITS + 1
 
     def __str__(self) -> str:
-        """As error messages show it.
+        """The position as error messages show it.
 
         >>> str(EnginePosition(3 << 32, 870))
         'batch 870 of the engine of generation 3'
@@ -121,7 +121,7 @@ class StoredPosition:
 
 
 def read_slots(slots: tuple[bytes, bytes]) -> StoredPosition:
-    """Raises PositionLost if neither slot can be read."""
+    """The higher valid position in the two slots. Raises PositionLost if neither can be read."""
     readable: list[tuple[EnginePosition, int]] = []
     for number, stored in enumerate(slots):
         try:
@@ -135,7 +135,7 @@ def read_slots(slots: tuple[bytes, bytes]) -> StoredPosition:
 
 
 def read_position_file(path: Path) -> StoredPosition:
-    """Raises PositionLost, OSError."""
+    """Read the stored position. Raises PositionLost and OSError."""
     try:
         content = path.read_bytes()
     except FileNotFoundError as error:
@@ -206,14 +206,14 @@ class PositionFile:
             self._closing.wait(self._sync_s)
 
     def _fail(self, error: OSError) -> str:
-        """A failed sync is never retried, because the content of the disk is unknown after it."""
+        """Record a failure for good. A sync is never retried, because the content of the disk is unknown after it."""
         self._failure = f"the synced position can't be written to {self._path}: {error.strerror}"
         return self._failure
 
 
 @dataclass
 class MemoryPositionStore:
-    """The fake. A crash of the process loses nothing. A power loss loses or damages positions since the last sync.
+    """A fake PositionStore. A crash loses nothing; a power loss loses or damages positions since the last sync.
 
     `now` returns seconds; a sync takes no time.
     """

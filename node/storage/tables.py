@@ -43,7 +43,7 @@ class TablePart(NamedTuple):
 
     @staticmethod
     def decode(encoded: bytes) -> "TablePart":
-        """Raises ValueError."""
+        """The inverse of `encode`. Raises ValueError."""
         if len(encoded) < _HEADER.size:
             raise ValueError("its header is incomplete")
         *numbers, key_bytes = _HEADER.unpack_from(encoded)
@@ -67,7 +67,7 @@ class TableImport(Protocol):
     """One table that is being received. Its rows are invisible until `ingest`."""
 
     async def append(self, content: bytes) -> None:
-        """May wait for compactions. Raises EngineFailed, and TableFailed, for example if the device is full."""
+        """Add the next bytes; may wait for compactions. Raises EngineFailed, and TableFailed as for a full device."""
 
     async def ingest(self, check: Callable[[], None]) -> None:
         """Add all rows atomically. The engine must have no row in their range. Raises TableFailed and EngineFailed.
@@ -81,7 +81,7 @@ class TableImport(Protocol):
 
 
 class Tables(Protocol):
-    """Call it on the event loop's thread."""
+    """Exports and imports the table files of an engine. Call it on the event loop's thread."""
 
     def begin_export(self, start: bytes, end: bytes) -> TableExport | None:
         """Begin to export the first rows of a range of one kind. Returns None if too many exports are running.

@@ -1,4 +1,4 @@
-"""Decides whether rows are warmed before the event loop reads them: only while recent reads waited for the disk.
+"""Decides whether threads prefetch (*warm*) rows for the event loop: only while recent reads waited for the disk.
 
 A thread can't tell that, because it also waits for the interpreter lock. So now and then the loop reads a key itself,
 as a *probe*. See docs/internals/storage.md, "Cold data".
@@ -21,14 +21,14 @@ SCORE_MAX = 6 * SLOW_WEIGHT
 
 PROBE_INTERVAL_S = 0.01
 PROBING_SHARE_MAX = 0.01
-"""Of the event loop's time, while the rows are cold."""
+"""The part of the event loop's time that probes may take while the rows are cold."""
 PROBE_INTERVAL_S_MAX = 1.0
 WARM_PROBE_INTERVAL_S = 0.1
-"""While the rows are warm. At the usual interval, probes would add several percent to the CPU time of a request."""
+"""The interval while rows are cached. At the usual one, probes would add several percent to a request's CPU time."""
 
 
 class Warming:
-    """For one kind of reads. Each kind has its own, or frequent reads of cached rows would hide the cold ones.
+    """Tracks whether one kind of reads is cold. With one tracker for all, frequent cached reads would hide cold ones.
 
     Rows count as cold from the moment at which the score of the probes reaches COLD_SCORE, until it is 0 again.
     """
@@ -42,11 +42,11 @@ class Warming:
         self._probe_at = -inf
 
     def needs_keys(self) -> bool:
-        """If not, `cold_keys` would return none, and the caller need not list them."""
+        """Whether `cold_keys` may return any keys. If not, the caller need not list them."""
         return self.is_cold or self._now() >= self._probe_at
 
     def cold_keys(self, keys: Sequence[bytes], further: FurtherKeys | None = None) -> Sequence[bytes]:
-        """Those of the keys that the caller should pass to `Engine.warm` before it reads them. Raises EngineFailed."""
+        """The keys that the caller should pass to `Engine.warm` before it reads them. Raises EngineFailed."""
         uncached = self._engine.uncached(keys)
         # While the rows are cold, a read of cached keys leaves the probe to the next read: only probes end the warming.
         if self._now() >= self._probe_at and (uncached or not self.is_cold):

@@ -34,7 +34,7 @@ class Job:
 
 
 class WarmingThreads:
-    """`read` must release the interpreter lock, and record its own failure. The threads start with the first call.
+    """A pool of prefetching threads, started on first use. `read` must release the GIL and record its own failure.
 
     Jobs take turns after each key, so a Get does not wait for all the keys of a batch.
     """
@@ -108,7 +108,7 @@ class WarmingThreads:
         return len(value or b""), () if job.further is None else job.further(key, value)
 
     def _note_end(self, job: Job) -> bool:
-        """Returns whether it is the first since `_deliver`. The others need not wake the event loop again."""
+        """Queue an ended job. Returns whether it is the first since `_deliver`, and so must wake the event loop."""
         self._ended.append(job)
         return len(self._ended) == 1
 

@@ -1,7 +1,7 @@
-"""The first phase of an attempt: it takes all locks, and builds the command that decides in the home.
+"""The first phase of an *attempt* to commit: it takes all locks, and builds the command that decides in the home.
 
-Whatever a participant has reported travels in that command, so that the home cannot come to another result than the
-one for which the claims were taken. See docs/internals/transactions.md.
+Whatever a participant has reported travels in that command, so that the home partition cannot come to another result
+than the one for which the claims were taken. See docs/internals/transactions.md.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -85,7 +85,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
 async def prepare_and_confirm(
     validation: Validation, plan: CommitPlan, parts: AttemptParts, topology: Topology
 ) -> Command:
-    """As `prepare_attempt`, for a transaction whose queries are being observed."""
+    """Prepare an attempt, then confirm that the results of the transaction's queries have not changed."""
     command = await prepare_attempt(plan, parts, topology)
     # Only now, because all locks and claims must be held at one moment at which the queries hold.
     if not await validation.confirm(parts.attempt):

@@ -38,7 +38,7 @@ RECORD_BYTES_MAX = 64 * KIB
 
 
 class ClaimPredictor:
-    """Considers only inserts, because updates rarely change a unique value."""
+    """Predicts the claims of inserts only, because updates rarely change a unique value."""
 
     def __init__(self, *, groups: Groups, replica_set: ReplicaSet) -> None:
         self._groups = groups

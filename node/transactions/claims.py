@@ -1,6 +1,7 @@
 """Locks the claims of unique values for an attempt, and finds out which records have these values (P16).
 
-See docs/internals/transactions.md.
+A *claim* lists the keys that may hold a value, a *probe* tests whether such a record has it, and a *grant* tells the
+home partition who may gain it. See docs/internals/transactions.md.
 
 The verdict NEEDS_CLAIMS changes and promises nothing. A leader therefore gives it without a log entry if the command is
 small, is not a transaction, has no stored outcome and involves no patch. The leader also predicts which operations will
@@ -32,7 +33,7 @@ def group_of_claim(entry: bytes, partitions: int) -> int:
 
 
 class Claiming:
-    """The claims of one attempt. Its methods raise TryAgain and RingholdError."""
+    """Takes the claims of one attempt. The methods raise TryAgain and RingholdError."""
 
     def __init__(self, *, plan: CommitPlan, parts: AttemptParts, partitions: int) -> None:
         self._plan = plan

@@ -48,7 +48,7 @@ SHARED_STEPS = 3
 runs alone, which is several times the work."""
 
 FINISH_S_MAX = 2.0
-"""For finishes that no caller waits for. Afterwards they are left to the resolvers."""
+"""The time for finishes that no caller waits for. Afterwards they are left to the resolvers."""
 
 SLEEP_S_MIN = 60.0
 """A request that is overdue by this much has slept with its machine, and the caller of a local directory with it."""
@@ -95,15 +95,15 @@ class Coordinator:
         self._keys_in_use: dict[bytes, int] = {}
         self._large_commands = SharedSlots(LARGE_COMMANDS_MAX)
         self._finished: dict[int, deque[bytes]] = {}
-        """By home: the attempts whose decisions the next command there may delete."""
+        """The attempts whose decisions the next command in their home may delete, by home."""
 
     def in_progress(self, attempts: Iterable[bytes]) -> list[bytes]:
-        """Those of the attempts that this node runs, and that are not stuck."""
+        """The attempts among these that this node runs, and that are not stuck."""
         step_s_max = STEP_S_MAX * self._timeout_factor
         return [each for each in attempts if each in self._running and not self._running[each].is_stuck(step_s_max)]
 
     def serve_attempts(self, request: Request) -> Reply:
-        """`in_progress` for another node."""
+        """Tell another node which attempts are `in_progress`."""
         return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
 
     async def transact(
@@ -139,7 +139,7 @@ class Coordinator:
     async def run_many_with_claims(
         self, needed: Sequence[ClaimsNeeded], deadline: float
     ) -> list[Applied | RingholdError]:
-        """What `run_with_claims` would return or raise for each command of one request. They share their attempts."""
+        """Run the commands of one request, which may share attempts. Returns the result or the error of each."""
         try:
             plans = [plan_claims(each) for each in needed]
         except RingholdError as error:
@@ -150,7 +150,7 @@ class Coordinator:
         return [placed[position] for position in range(len(plans))]
 
     async def _run_set(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
-        """Commands that share an attempt take one turn."""
+        """Run commands that share an attempt. Together they take one slot of `_large_commands`."""
         owner, clock = plans[0].command.owner, self._router.clock
         try:
             if len(plans) == 1:
@@ -212,7 +212,7 @@ class Coordinator:
         return plan.probed_claims
 
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
-        """All results are the home's. The other parts are claims."""
+        """Run a command whose results all come from its home, because its other parts are only claims."""
         if len(plan.wanted) <= SMALL_COMMAND_CLAIMS_MAX:
             decided = await self._decide(plan, deadline)
             await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
@@ -294,7 +294,7 @@ class Coordinator:
             raise unreadable("the record", error) from error
 
     async def _attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
-        """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
+        """Make one attempt. Only the parts that its outcome lists stay prepared. Raises TryAgain, RingholdError."""
         router, home = self._router, plan.home
         anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
         topology = self._topology()
@@ -348,7 +348,7 @@ class Coordinator:
         return await self._with_results(home, outcome, self._decision_in(outcome), deadline)
 
     async def _with_results(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
-        """As `with_results`; `decision` is that in the outcome."""
+        """Do the work of `with_results`, given the `decision` in the outcome."""
         positions_of_parts = [part.positions for part in decision.parts[:]]
         if not any(positions_of_parts):
             if positions_of_parts:
@@ -373,7 +373,7 @@ class Coordinator:
         return msgspec.structs.replace(outcome, results=[placed[position] for position in sorted(placed)])
 
     def _decision_in(self, outcome: Outcome) -> Decision:
-        """An empty one unless an attempt has decided the request. Raises InDoubt if it can't be read."""
+        """The decision in an outcome; empty unless an attempt has decided. Raises InDoubt if it can't be read."""
         try:
             decision = Decision.FromString(outcome.details if outcome.verdict is Verdict.APPLIED else b"")
         except DecodeError as error:
@@ -394,7 +394,7 @@ class Coordinator:
         return finished
 
     async def _finish_for_caller(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
-        """As `_finish`, but the node goes on if the caller is cancelled or has no time left."""
+        """Finish the parts, and go on in the background if the caller is cancelled or has no time left."""
         try:
             finished = await self._finish(home, decision, deadline)
         except asyncio.CancelledError:
@@ -443,7 +443,7 @@ class PartUnfinished(Unavailable):
 
 
 def plan_claims(needed: ClaimsNeeded) -> CommitPlan:
-    """Raises InDoubt if the verdict can't be read."""
+    """The plan for a command whose verdict was NEEDS_CLAIMS. Raises InDoubt if the verdict can't be read."""
     proposal = needed.proposal
     assert proposal.command.step is None, "a step of an attempt can't begin another attempt"
     plan = plan_command(proposal.group, proposal.command)

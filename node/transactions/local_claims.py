@@ -1,7 +1,7 @@
 """Finds the record that has a value in a unique index, as the leader of the value's claim (P19).
 
 The gateway has made sure that the index was ready in all partitions. From then on a record has an entry only if its
-claim names it (P16). Whatever is in doubt gets no answer here. See docs/internals/query-execution.md.
+claim names it (P16). A lookup that is in doubt gets no answer here. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -31,7 +31,7 @@ ROUNDS_MAX = 3
 """How often the records of a claim are read, if it has changed each time."""
 
 NOT_DECLARED = 0
-"""In place of the id of an index."""
+"""Stands in place of an index id for a name that is not declared."""
 
 
 class Lookup(NamedTuple):
@@ -45,7 +45,7 @@ class Lookup(NamedTuple):
     key_prefixes: tuple[bytes, ...] = ()
 
     def for_any_catalog(self) -> "Lookup":
-        """For a gateway that checks the declared indexes itself. A request needs a name; no index has the empty one."""
+        """The lookup for a gateway that checks declared indexes itself. It needs a name; no index has the empty one."""
         undeclared = {name: each for name, each in self.index_ids.items() if each == NOT_DECLARED}
         return self._replace(index_ids=undeclared or {"": NOT_DECLARED})
 
@@ -105,7 +105,7 @@ class LocalClaims:
         return Reply(lookup=LookupReply(key=key, row=row, partitions=partitions, catalog_version=version))
 
     async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
-        """The holder at one moment within the call; None as in `_read_claim`.
+        """The holder at one moment within the call. None if the claim is damaged, or an index is not as assumed.
 
         Raises NotLeader, KeysLocked if the claim stays locked or keeps changing, and as `Router.read`.
         """
@@ -145,7 +145,7 @@ class LocalClaims:
         return outline.stored.catalog.version if agrees else None
 
     async def _read_claim(self, group: int, lookup: Lookup, deadline: float) -> ClaimReading | None:
-        """None if the claim is damaged, or an index is not as assumed. Raises NotLeader and KeysLocked."""
+        """Read a claim. None if it is damaged, or an index is not as assumed. Raises NotLeader and KeysLocked."""
         awaited = b""
         while True:
             if (version := await self._agreeing_version(group, lookup)) is None:
@@ -174,7 +174,7 @@ class LocalClaims:
         return ClaimReading(keys, self._groups.term(group), machine.claims_stored(lookup.entry), version)
 
     async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
-        """Each read waits for the lock of its record, whose part may be finished later than that of the claim."""
+        """Find the key with the entry. Each read waits for its record's lock, which may outlast that of the claim."""
         partitions = self._topology().partitions
         read = {claim_group}
         for key in keys:

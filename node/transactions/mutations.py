@@ -65,7 +65,7 @@ EXPLAINED_REFUSALS: Mapping[int, str] = {
     NOT_PATCHABLE: Reason.RECORD_NOT_PATCHABLE,
     PATCHES_TOO_LARGE: Reason.PATCHES_TOO_LARGE,
 }
-"""The reasons of those whose message is in the log."""
+"""The reasons for the refusals whose message is in the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,13 +170,13 @@ def require_wrapped(request: MutationRequest, field: str) -> None:
 
 
 def previous_not_allowed() -> InvalidRequest:
-    """The records of a batch may not fit into its response, when the mutations have taken effect already."""
+    """The error for `return_previous` in a batch, whose records may not fit the response once it is applied."""
     message = "return_previous is only for single mutations; in a transaction, add a Get before the mutation"
     return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def record_not_allowed() -> InvalidRequest:
-    """See `previous_not_allowed`."""
+    """The error for `return_record` in a batch or a transaction. See `previous_not_allowed`."""
     message = "return_record is only for single patches; in a transaction, add a Get after the patch"
     return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
@@ -189,7 +189,7 @@ def checked_ttl(ttl_ms: int) -> int:
 
 
 def condition_of(condition: kv_pb2.Condition) -> Condition:
-    """Raises InvalidRequest if it requires nothing."""
+    """Convert the condition of a request. Raises InvalidRequest if it requires nothing."""
     kind = condition.WhichOneof("kind")
     if kind is None or kind == "wrapped" or not getattr(condition, kind):
         raise InvalidRequest(

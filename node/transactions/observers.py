@@ -181,7 +181,7 @@ class ObservedQuery:
         self._index_name = escape(read.index.encode()) if read.index else b""
 
     def source(self) -> Source:
-        """Raises NotComparable for ranges that no query returns. There must be at least one."""
+        """The ranges (at least one) as a query's source. Raises NotComparable for ranges that no query returns."""
         read, ranges = self.read, self.ranges
         if not all(read.index and b"" < lower.end <= higher.start for lower, higher in pairwise(ranges)):
             raise NotComparable
@@ -209,7 +209,7 @@ class Observer:
 
     position: int
     machines: dict[int, RecordStateMachine]
-    """By group. A snapshot replaces the state machine, and its rows do not appear among the recent changes."""
+    """By group. A snapshot transfer replaces the state machine, and its rows do not appear among the recent changes."""
     catalog_stamps: dict[int, int]
     queries: list[ObservedQuery] = field(default_factory=list)
     keys: set[bytes] = field(default_factory=set)
@@ -233,7 +233,7 @@ class Observer:
         return False
 
     def has_expired_record(self, writes: Iterable[RecordedWrite]) -> bool:
-        """A record expires without a write, unless it is locked. It never returns, so only its last expiry counts."""
+        """Whether an observed, unlocked record has expired, which takes no write. Only its last expiry counts."""
         expiries = dict(self.expiries)
         for write in writes:
             expiries.update(write.expiries)
@@ -269,7 +269,7 @@ class Observers:
         self._timeout_factor = timeout_factor
         self._changes = RecentChanges(groups.before_write, engine)
         self._observers: dict[bytes, Observer] = {}
-        """By id, the oldest first."""
+        """The observers by id, the oldest first."""
         self._bytes = 0
 
     async def serve_observe(self, request: Request) -> Reply:
@@ -285,7 +285,7 @@ class Observers:
     # First round
 
     async def observe(self, request: ObserveRequest) -> ObserveReply:
-        """Raises NotLeader if a group stops being readable halfway, and RingholdError."""
+        """Read the ranges and leave an observer. Raises RingholdError, and NotLeader if a group is lost halfway."""
         asked = request.groups[:]
         if len(request.read_tokens) + len(request.keys) > TRANSACTION_READS_MAX:
             raise RingholdError("UNKNOWN_REQUEST", "the request has more reads than a transaction")
@@ -365,7 +365,7 @@ class Observers:
                 self._add_key(observer, key, row)
 
     def _version(self, observer: Observer, key: bytes) -> int:
-        """Returns 0 without a record, and for a key of another group."""
+        """Observe a key and return its version: 0 without a record, and for a key of another group."""
         group = group_of_key(key, self._topology().partitions)
         if group not in observer.machines:
             return 0

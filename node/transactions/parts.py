@@ -1,4 +1,4 @@
-"""The parts of one attempt of a transaction: it prepares them, and remembers which may hold locks."""
+"""Prepares the *parts* of one attempt of a transaction, each in one partition, and tracks which may hold locks."""
 
 import random
 from collections.abc import Container, Iterable, Sequence
@@ -64,7 +64,7 @@ class AttemptParts:
         self._stores_no_reports = level >= UNSTORED_REPORTS_LEVEL
         self._count = 0
         self._prepares: dict[bytes, tuple[int, Command]] = {}
-        """By the id of the part, with its group: the commands that are under way, or may have been applied."""
+        """The prepares that are under way or may have been applied, with their groups, by the id of the part."""
 
     @property
     def names(self) -> list[PartName]:
@@ -72,7 +72,7 @@ class AttemptParts:
         return self.names_besides(())
 
     def names_besides(self, ids: Container[bytes]) -> list[PartName]:
-        """The `names` of the other parts than these."""
+        """The `names` of all parts except those with these ids."""
         prepares = self._prepares.items()
         return [name_of(group, command) for each, (group, command) in prepares if each not in ids and command.anchor_ms]
 
@@ -151,7 +151,7 @@ def name_of(group: int, prepare: Command) -> PartName:
 
 
 def report_in(applied: Applied, expected: Verdict = Verdict.PREPARED) -> Report:
-    """Raises TryAgain after any other verdict, and InDoubt if it can't be read."""
+    """The report in an outcome. Raises TryAgain after any other verdict, and InDoubt if it can't be read."""
     outcome = read_outcome(applied)
     if outcome.verdict is not expected:
         raise given_up()
@@ -210,7 +210,7 @@ def fate_in(answer: Applied | RingholdError) -> "Fate | None":
 async def run_all(
     router: Router, commands: Sequence[tuple[int, Command]], deadline: float
 ) -> list[Applied | RingholdError]:
-    """As `Router.propose_many`, which costs more for the usual case of one command."""
+    """Propose commands like `Router.propose_many`, with a faster path for the usual single command."""
     if len(commands) != 1:
         return await router.propose_many(commands, deadline)
     try:

@@ -35,7 +35,7 @@ from ..statemachine.steps import GAINED_MAX, encode_positions
 from ..statemachine.unique_entries import gain_digest
 
 CONFLICTS_WITHOUT_WAITING = 2
-"""Of a transaction that compares versions. After more it waits like any other, so that it is not overtaken forever."""
+"""After more conflicts, a transaction that compares versions waits for locks too, so it is not overtaken forever."""
 
 
 class PartitionShare(msgspec.Struct, frozen=True):
@@ -74,7 +74,7 @@ class CommitPlan:
     is_ordered: bool = False
     """Whether locks are taken one after the other, waiting for each."""
     conditions: Sequence[tuple[bytes, Condition]] = ()
-    """Those of a transaction that compares versions, and does nothing if one fails. Whoever has the lock of such a key
+    """The conditions of a transaction that compares versions, and does nothing if one fails. Whoever locks such a key
     probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
     conflicts: int = 0
     last_attempt_s: float = 0.0
@@ -97,7 +97,7 @@ class CommitPlan:
     suspects: Sequence[tuple[bytes, bytes]] = ()
     """(entry, key) of records that are probed even if the claim of the wanted entry does not name them."""
     probed_claims: dict[bytes, ProbedClaim] = field(default_factory=dict)
-    """By wanted entry: what the latest attempt has found."""
+    """What the latest attempt has found for each wanted entry."""
 
     @property
     def may_wait(self) -> bool:
@@ -126,7 +126,7 @@ class CommitPlan:
 def plan_transaction(
     request: Command, keys: Sequence[bytes], lists: Sequence[Sequence[bytes]], partitions: int
 ) -> CommitPlan:
-    """`request` is the whole transaction as one command, and `lists` are its encoded comparisons and branches."""
+    """Divide a transaction, given as one command and as `lists` of its encoded comparisons and branches."""
     divided: dict[int, tuple[dict[int, bytes], ...]] = {}  # by group, list and position
     kinds = set()
     for number, operations in enumerate(lists):
@@ -159,7 +159,7 @@ def plan_transaction(
 def plan_across_shards(
     request: Command, keys: Sequence[bytes], lists: Sequence[Sequence[bytes]], partitions: int
 ) -> CommitPlan:
-    """As `plan_transaction`, but the leaders validate the read tokens, whose keys are the last. None is logged."""
+    """Plan a transaction whose read tokens the leaders validate. Their keys come last, and no token is logged."""
     when, then, otherwise = lists
     compared = [each for each in when if each[0] != CHECK_RANGES]
     tokens = len(when) - len(compared)
@@ -169,7 +169,7 @@ def plan_across_shards(
 
 
 def optimistic_conditions(transaction: Sequence[Operation]) -> list[tuple[bytes, Condition]]:
-    """See `CommitPlan.conditions`."""
+    """The conditions of a transaction that compares versions and has no `otherwise` (`CommitPlan.conditions`)."""
     when, _, otherwise = split_transaction(transaction)
     checks = [(key, split_operation(kind, rest)[0]) for kind, key, rest in when if kind == CHECK | CONDITIONAL]
     conditions = [(key, condition) for key, condition in checks if condition is not None]
@@ -247,7 +247,7 @@ def branches_in(report: Report) -> tuple[Report.OfBranch, Report.OfBranch]:
 
 
 def refuse(branch: Branch, position: int, refusal: bytes) -> None:
-    """Of several refusals, that of the first operation counts."""
+    """Refuse a branch at an operation. Of several refusals, the earliest operation's counts."""
     if not branch.refusal or position < branch.refused_at:
         branch.refusal, branch.refused_at = refusal, position
 
@@ -271,5 +271,5 @@ def unique_changes(
 
 
 def position_in(positions: Sequence[int], own_position: int) -> int:
-    """A refusal of the whole transaction has the position 0, also in a branch without operations."""
+    """Map a part's position to the branch's. A refusal of the whole transaction has 0, even in an empty branch."""
     return positions[own_position] if own_position < len(positions) else 0

@@ -77,7 +77,7 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
 
 
 def ranges_operation(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
-    """Raises InvalidRequest."""
+    """The CHECK_RANGES operation for a comparison with a read token. Raises InvalidRequest."""
     if comparison.key:
         raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison with a read token has no key")
     read = decode_read_token(comparison.read_token)
@@ -94,7 +94,7 @@ def unlocked_conditions(request: kv_pb2.TransactRequest) -> list[tuple[bytes, Co
 
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
-    """Raises InvalidRequest."""
+    """The operation that compares a field, or a value as a number. Raises InvalidRequest."""
     operand = with_resolved_zones(relation.operand.encode().strip(b" \t\r\n"))
     check_relation(relation.field, relation.operator, operand)
     if relation.field:
@@ -103,7 +103,7 @@ def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
 
 
 def fit_edits_to_level(request: kv_pb2.TransactRequest, limits: Limits, feature_level: int) -> None:
-    """See `fit_to_level`. Raises InvalidRequest."""
+    """Adapt the edits of all patches to the feature level (`fit_to_level`). Raises InvalidRequest."""
     if feature_level < VALUES_LEVEL:
         check_transaction_size(request, limits)  # this loop can't pause
         for operation in (*request.then, *request.otherwise):

@@ -36,7 +36,7 @@ PARTS_PER_ROUND_MAX = 256
 
 
 class Resolver:
-    """Has tasks only while something is overdue. `committed` and `aborted` count the parts that it has settled."""
+    """Settles overdue parts and decisions, and has tasks only then. `committed` and `aborted` count the parts."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Resolver:
                 self._spawn(group, self._complete_decisions(group, self._some_of(decisions)))
 
     def _some_of(self, decisions: Sequence[Decision]) -> list[Decision]:
-        """Those of one round. Each begins elsewhere, because the first ones may wait for a partition that is down."""
+        """The decisions for one round. Each round starts elsewhere: the first may wait for a partition that is down."""
         self._rounds += 1
         start, size = self._rounds * PARTS_PER_ROUND_MAX // 4 % len(decisions), 0
         chosen: list[Decision] = []
@@ -90,7 +90,7 @@ class Resolver:
         self._supervisor.spawn("transaction_resolver", work).add_done_callback(lambda _: self._busy.discard(name))
 
     async def _settle_parts(self, group: int, parts: Sequence[Part]) -> None:
-        """The parts have the same home and gateway. What fails is tried again at the next `wake`."""
+        """Finish parts that have the same home and gateway. What fails is tried again at the next `wake`."""
         alive, home = await self._attempts_in_progress(group, parts), parts[0].home
         parts = [part for part in parts if part.attempt not in alive]
         deadline = self._router.clock.now() + ROUND_S_MAX * self._timeout_factor

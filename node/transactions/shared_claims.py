@@ -27,7 +27,7 @@ SAVED_STEPS_MIN = 1
 
 
 class SharedClaims:
-    """The first phase of the attempt of the claims, which is `plan`, and of one attempt for each command.
+    """Prepares one attempt for the claims of all commands (`plan`), and one attempt for each command.
 
     No step waits for a lock, because they run at the same time. `until` is when the claims are given up.
     """
@@ -48,7 +48,7 @@ class SharedClaims:
         self._is_committed = False
 
     async def prepare_claims(self, plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
-        """As `prepare_attempt`. The command that it returns only commits the claims."""
+        """Prepare the attempt of the claims (`PrepareAttempt`). The returned command commits only the claims."""
         step = step_without_reports(plan, parts)
         claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
         self._grants = {grant.entry: grant for grant in await claiming.claim_for_command(step.decide.then)}
@@ -61,7 +61,7 @@ class SharedClaims:
         return msgspec.structs.replace(plan.command, step=step)
 
     async def prepare_command(self, plan: CommitPlan, parts: AttemptParts, _topology: Topology) -> Command:
-        """As `prepare_attempt`, for one of the commands. Its only part locks its records."""
+        """Prepare the attempt of one command (`PrepareAttempt`). Its only part locks its records."""
         await self._lock_records(plan, parts)
         self.stop_waiting_for(plan)
         await self.ended.wait()
@@ -75,7 +75,7 @@ class SharedClaims:
         await parts.prepare([Preparation(plan.home, TransactionStep.Prepare(written_keys=plan.keys))], may_wait=False)
 
     def stop_waiting_for(self, plan: CommitPlan) -> None:
-        """The command has its locks, or its attempt is over. In that case its claims will be void."""
+        """Note that a command has its locks, or that its attempt is over and its claims will be void."""
         self._locking.discard(id(plan))
         if not self._locking:
             self._none_locking.set()
@@ -111,7 +111,7 @@ def sharing_sets(plans: Sequence[CommitPlan], partitions: int) -> list[list[int]
 
 
 def saved_steps(plans: Iterable[CommitPlan], partitions: int) -> int:
-    """Each part of claims takes two steps. Sharing adds one for the locks of each command, and one decision."""
+    """The steps that sharing saves. A part of claims takes two; sharing adds one per command, and one decision."""
     groups = [{group_of_claim(entry, partitions) for entry in plan.wanted} for plan in plans]
     saved_parts = sum(map(len, groups)) - len(set().union(*groups))
     return 2 * saved_parts - len(groups) - 1

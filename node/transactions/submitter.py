@@ -15,7 +15,7 @@ from .coordinator import Coordinator
 
 
 class Submitter:
-    """Its methods return and raise as those of the router, except that they never give ClaimsNeeded."""
+    """Proposes commands with the results and errors of the router, except that it handles ClaimsNeeded itself."""
 
     def __init__(self, *, router: Router, coordinator: Coordinator) -> None:
         self.router = router

@@ -83,14 +83,14 @@ class TransactionTurns:
         return max(1, *(each.number for each in queue.writers[-1:] + queue.readers[-1:]))
 
     def last_writer(self, key: bytes) -> int:
-        """As `last_ticket`, but it ignores the tickets that only read the key."""
+        """The highest number among the tickets that write a key, and at least 1. It is 0 if there is none."""
         queue = self.queues.get(key)
         return max(1, queue.writers[-1].number) if queue is not None and queue.writers else 0
 
     async def take(
         self, request: turns_pb2.TakeTurnRequest, deadline: float, user: Permissions | None = None
     ) -> turns_pb2.TakeTurnResponse:
-        """Raises InvalidRequest and Overloaded."""
+        """Queue or renew a ticket, and wait briefly for its turn. Raises InvalidRequest and Overloaded."""
         if request.first_free_of:
             return await self._take_first_free(request, deadline, user)
         name, keys = user.user if user else "", self._keys_of(request, user)
@@ -134,7 +134,7 @@ class TransactionTurns:
         return min(max(map(self.last_ticket, keys), default=0) + 1, 2**64 - 1)
 
     def _keys_of(self, request: turns_pb2.TakeTurnRequest, user: Permissions | None) -> dict[bytes, bool]:
-        """Raises InvalidRequest."""
+        """The keys on which the ticket queues, each with whether it writes. Raises InvalidRequest."""
         check_key_count(request, self._limits)
         if not request.ticket_id:
             raise InvalidRequest(Reason.REQUEST_ID_EMPTY, "the ticket_id is missing")
@@ -174,7 +174,7 @@ class TransactionTurns:
         ticket.expiry = asyncio.get_running_loop().call_later(LEASE_S, self._remove, ticket)
 
     def _add(self, ticket: QueueTicket) -> None:
-        """Raises Overloaded."""
+        """Put a ticket into the queues of its keys. Raises Overloaded."""
         weight = ticket.weight
         if self._weight + self._weight_by_user[ticket.user] + 2 * weight > WEIGHT_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many transactions wait for their turn", {"retry_after_ms": "100"})

@@ -1,4 +1,4 @@
-"""One count of a tree: it asks the leaders for pages, always of the partitions that are furthest behind."""
+"""Counts the records under a tree of prefixes, by asking for pages of the partitions that are furthest behind."""
 
 from collections.abc import Callable, Mapping, Sequence
 from heapq import heappop, heappush
@@ -38,7 +38,7 @@ class TreeSpec(NamedTuple):
 
 
 class Count:
-    """`records` is the number counted so far. Raises InvalidRequest."""
+    """One count of a tree. `records` is the number counted so far. Raises InvalidRequest."""
 
     def __init__(self, *, spec: TreeSpec, router: Router, pages: UsagePages) -> None:
         self.spec = spec
@@ -54,7 +54,7 @@ class Count:
         return () if self._round is None else sorted(self._round.failed)
 
     async def run(self, is_wanted: Callable[[], bool]) -> PrefixUsage | None:
-        """None if it is no longer wanted. Until then it waits for a missing partition. Raises DataLoss, Unsupported."""
+        """The tree, or None once it is not wanted. Waits for missing partitions. Raises DataLoss, Unsupported."""
         tree = PrefixTree(self._levels, self.spec.limit)
         for scope in self.spec.scopes:
             positions = [(scope, group) for group in self.spec.groups]  # sorted, and so a heap
@@ -148,7 +148,7 @@ class Round(Question):
         return refusals
 
     def _is_valid(self, page: UsagePage) -> bool:
-        """A page that does not advance would never let the count end, and a foreign prefix has no parent (P11)."""
+        """Whether a page advances, without which the count would never end, and has only prefixes of the tree (P11)."""
         root = self._template.root
         advances = not page.next_key or page.next_key > self._starts[page.group]
         has_all_numbers = len(page.totals) == NUMBERS_PER_PREFIX * len(page.prefixes)

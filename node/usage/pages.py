@@ -54,7 +54,7 @@ class UsagePages:
         return reply
 
     def _page(self, group: int, first_key: bytes, levels: Levels, request: UsageRequest) -> UsagePage:
-        """Raises Damaged."""
+        """Sum the next rows of a group by prefix. Raises Damaged."""
         scope = keys_with_prefix(request.scope)
         ((start, end),) = row_ranges([group], Bounds(max(first_key, scope.start), scope.end))
         engine = self._replica_set.engine
@@ -86,7 +86,7 @@ class UsagePages:
 
 
 def levels_in(request: UsageRequest) -> Levels:
-    """Raises RingholdError for a request that no gateway sends."""
+    """The levels of the requested tree. Raises RingholdError for a request that no gateway sends."""
     groups = request.groups
     if not len(groups) == len(request.starts) <= GROUPS_PER_REQUEST_MAX or SYSTEM_GROUP in groups:
         raise RingholdError("UNKNOWN_REQUEST", "the count has invalid groups")

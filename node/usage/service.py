@@ -29,7 +29,7 @@ UNAWAITED_S_MAX = 30.0
 """A count that no request has waited for this long is given up."""
 
 WAIT_SHARE = 0.7
-"""Of the time until the deadline. A client whose answer is late goes to another node, which counts anew."""
+"""The part of its time that a request waits. A client whose answer is late goes to another node, which counts anew."""
 
 REPLACEABLE_AFTER_S = 1.0
 """After this time without a request, a count gives way to a new one that has no room."""
@@ -76,7 +76,7 @@ class UsageCounts:
     async def count(
         self, request: CountUsageRequest, deadline: float, user: Permissions | None = None
     ) -> CountUsageResponse:
-        """Raises InvalidRequest, AccessDenied, Incomplete, Overloaded, DataLoss and Unsupported."""
+        """Join or begin a count. Raises InvalidRequest, AccessDenied, Incomplete, Overloaded, DataLoss, Unsupported."""
         spec = self._spec_of(request, user)
         shared = self._find(spec, request) or self._begin(spec, request.count_id, user.user if user else "")
         shared.waiting += 1
@@ -112,7 +112,7 @@ class UsageCounts:
         return TreeSpec(request.prefix, readable_scopes(request.prefix, user), separators, depth, limit, tuple(groups))
 
     def _find(self, spec: TreeSpec, request: CountUsageRequest) -> SharedCount | None:
-        """One that has ended is preferred, and the newest of those."""
+        """A count that can answer the request. The newest finished count is preferred."""
         now = self._clock.now()
         for shared in (*sorted(self._kept, key=lambda each: -each.began_at), *self._running):
             is_own = bool(request.count_id) and shared.count_id == request.count_id
@@ -121,7 +121,7 @@ class UsageCounts:
         return None
 
     def _begin(self, spec: TreeSpec, count_id: bytes, user: str) -> SharedCount:
-        """Raises Overloaded."""
+        """Start a new count. Raises Overloaded."""
         now = self._clock.now()
         own = [each for each in self._running if user and each.user == user]
         if len(own) >= RUNNING_PER_USER_MAX:
@@ -160,7 +160,7 @@ class UsageCounts:
 
 
 def readable_scopes(root: bytes, user: Permissions | None) -> tuple[bytes, ...]:
-    """See `TreeSpec`. Raises AccessDenied if there is none."""
+    """The disjoint prefixes under the root that the user may read, ascending. Raises AccessDenied without any."""
     if user is None:
         return (root,)
     scopes: list[bytes] = []

@@ -21,7 +21,7 @@ LIMIT_DEFAULT = 20
 
 PREFIXES_MAX = 5_000
 PREFIX_BYTES_MAX = 512
-"""Of a tree, and of each prefix below its root. Together they keep a response within the size of a message."""
+"""The prefixes in a tree, and the size of each below the root. They keep a response within the size of a message."""
 
 PREFIX_OVERHEAD_BYTES = 256
 """The memory of a prefix besides its bytes."""
@@ -58,7 +58,7 @@ class Levels:
 
 
 def check_shape(separators: bytes, depth: int) -> None:
-    """Raises InvalidRequest."""
+    """Check the separators and the depth of a tree. Raises InvalidRequest."""
     if not 0 < len(separators) <= SEPARATORS_MAX:
         raise invalid(f"a tree has 1 to {SEPARATORS_MAX} separators, not {len(separators)}", SEPARATORS_MAX)
     if depth > DEPTH_MAX:
@@ -84,7 +84,7 @@ def invalid(message: str, limit: int) -> InvalidRequest:
 
 @dataclass(slots=True)
 class Totals:
-    """`largest` is a heap of closed children, each after its size and its negated place in the order of keys."""
+    """The sums of one prefix. `largest` is a heap of its closed children: (size, negated place in key order, child)."""
 
     prefix: bytes
     records: int = 0
@@ -109,7 +109,7 @@ class Totals:
 
 
 class PrefixTree:
-    """`open_bytes` is the memory of the prefixes that are not closed. `root` is complete when there are none."""
+    """The tree being summed. `open_bytes` is the memory of its open prefixes; without any, `root` is complete."""
 
     def __init__(self, levels: Levels, limit: int) -> None:
         self.root = Totals(levels.root)

@@ -28,7 +28,7 @@ READ_RETRIES_S_MAX = 0.25
 """How long the read of one watcher is retried. The other watchers of its stream wait in the meantime."""
 
 WATCHER_WORK = 32
-"""Of telling a watcher that it has changes."""
+"""The work of telling a watcher that it has changes."""
 
 
 class HistoryQuestion(Question):
@@ -76,7 +76,7 @@ class HistoryQuestion(Question):
 
 
 class ChangeFeed:
-    """Extends the tails of all groups that are watched through this node. It runs no task while there are none."""
+    """Extends the *tails* (recent changes) of all groups watched through this node. It has no task without any."""
 
     def __init__(
         self, *, router: Router, local_history: LocalHistory, supervisor: Supervisor, rng: random.Random
@@ -162,7 +162,7 @@ class ChangeFeed:
 
 
 def changes_of(answer: GroupHistory, after: int) -> GroupChanges:
-    """Raises ValueError if another node's answer can't be read, or its numbers contradict each other."""
+    """Decode another node's answer. Raises ValueError if it can't be read, or its numbers contradict each other."""
     if answer.compacted > answer.revision or len(answer.changes) > max(0, answer.revision - after):
         raise ValueError("the changes do not fit the revisions")
     return GroupChanges(answer.revision, answer.compacted, list(map(decode_change, answer.changes)))

@@ -34,7 +34,7 @@ RENEW_AFTER_MS = 300_000
 """A watched group logs a command this often."""
 
 SHRINK_AFTER_MS = 1_000
-"""And this often while its history is larger than it may be."""
+"""A watched group logs a command this often while its history is larger than it may be."""
 
 REPLY_BYTES_MAX = 256 * KIB
 """A reply ends with the change that reaches this size. So it has at most 256 of them (P8)."""
@@ -66,7 +66,7 @@ class LocalHistory:
         self._clock = clock
 
     async def read(self, request: HistoryRequest) -> HistoryReply:
-        """A revision in the reply includes every write that was acknowledged before the call.
+        """Read the changes of groups. A revision in the reply includes every write acknowledged before the call.
 
         Its group records all later changes. Groups for which this node can't promise both are left out.
         """
@@ -93,7 +93,7 @@ class LocalHistory:
         return self._groups.state_machine(group).state.history_until_ms - self._groups.log_time_ms(group)
 
     def _needs_renewal(self, group: int) -> bool:
-        """Also if the history can become elastic, or must shrink: it does so only when an entry is applied."""
+        """Whether to log a command: the history ends soon, can become elastic, or must shrink, which takes an entry."""
         if not self._groups.is_leader(group):
             return False
         machine = self._groups.state_machine(group)
@@ -110,7 +110,7 @@ class LocalHistory:
         return KEEP_ELASTIC_HISTORY if is_enabled else KEEP_HISTORY
 
     async def _keep_history(self, group: int) -> None:
-        """If this fails, the next request tries again."""
+        """Log the command that keeps a group's history. If this fails, the next request tries again."""
         if not self._needs_renewal(group):
             return
         log_time_ms = self._groups.log_time_ms(group)

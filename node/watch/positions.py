@@ -27,7 +27,7 @@ UNUSED_S_MAX = 5.0
 """How long a group is followed after its last watcher."""
 
 CACHED_BYTES_MAX = 8 * MIB
-"""For all groups together. A watcher that is further behind reads from the leaders itself."""
+"""The size of all tails together. A watcher that is further behind reads from the leaders itself."""
 
 PAGE_BYTES_MAX = 512 * KIB
 """A response ends with the change that reaches this size. So it examines at most 512 of them (P8)."""

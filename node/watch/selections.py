@@ -48,7 +48,7 @@ class WatchSelection(NamedTuple):
         return change.key == self.value if self.match == "key" else change.key.startswith(self.value)
 
     def checksum(self, cluster_id: str) -> bytes:
-        """Revisions of another cluster, such as the one before a recovery, mean other changes."""
+        """Identifies the selection in a token. It has the cluster id, as a recovery changes what revisions mean."""
         values = (b"%d" % self.index_id, b"declared", *self.stored) if self.index_id else (self.value, b"")
         return query_checksum(self.index_name, f"{self.match} {cluster_id}", values, descending=False)
 
@@ -64,7 +64,7 @@ class WatchSelection(NamedTuple):
 
 
 ANY_SELECTION = WatchSelection("key", b"")
-"""That of the token of a whole stream. No key is empty."""
+"""The selection in the token of a whole stream. It can't be a watch's, because no key is empty."""
 
 
 def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:
@@ -121,7 +121,7 @@ def new_watcher(
 
 
 def fits_token(selection: WatchSelection, token: bytes, topology: Topology) -> bool:
-    """True without a token. It must have passed `positions_in`."""
+    """Whether a token, which must have passed `positions_in`, continues this selection. True without a token."""
     return not token or selection.accepts(decode_watch_token(token).selection, topology.cluster_id)
 
 

@@ -83,7 +83,7 @@ class Watches:
             stream.has_work.set()
 
     def admit(self, caller: str, watcher: Watcher) -> None:
-        """A caller may have as many watches as are still free, which leaves room for others. Raises Overloaded."""
+        """Count a watch. A caller may have as many as are still free, leaving room for others. Raises Overloaded."""
         if self._by_caller[caller] >= self.limits.watches_max - self.count:
             message = f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "1000"})
@@ -267,7 +267,7 @@ class WatchedIndexes:
         return await self._planner.declaration(name, self._topology(), self._feed.router.clock.now() + LOOKUP_S_MAX)
 
     def _may_be_declared(self, watchers: Sequence[Watcher]) -> bool:
-        """False if leaders have answered and none has a catalog, unless a token suggests that this is outdated."""
+        """Whether the index may be declared. Not if no leader has shown a catalog, and the tokens agree with that."""
         feed, now = self._feed, self._feed.router.clock.now()
         has_answer = any(feed.positions.is_current(group, now) for group in watchers[0].groups)
         return feed.catalog_changes > 0 or not has_answer or not all(map(self._fits_token, watchers))

@@ -61,7 +61,7 @@ class WatcherTurns:
         self._report_at = now + PROGRESS_INTERVAL_S
 
     def add(self, watcher: Watcher, now: float) -> None:
-        """Its first response says that it has begun. No other watcher may have its id."""
+        """Add a watcher, whose first response says that it has begun. No other watcher may have its id."""
         self.watchers[watcher.watch_id] = watcher
         self._starting[watcher] = now
         self._reporting.add(watcher)
@@ -78,7 +78,7 @@ class WatcherTurns:
         self._ready[watcher] = None
 
     def is_running(self, watcher: Watcher) -> bool:
-        """False if it was removed or replaced, which can happen whenever the shell waits."""
+        """Whether a watcher is still in the stream. It can be removed or replaced whenever the stream waits."""
         return self.watchers.get(watcher.watch_id) is watcher
 
     def next_step(self, now: float) -> ReportProgress | StartWatchers | ServeWatcher | AwaitChanges:
@@ -91,7 +91,7 @@ class WatcherTurns:
         return ServeWatcher(self._turn.popleft()) if self._turn else AwaitChanges(self._report_at)
 
     def progress(self, now: float, cluster_id: str, hide: Hide | None) -> kv_pb2.WatchResponse | None:
-        """One token for all watchers at the end of their tails. Others get their own, and so does a single watcher.
+        """Report one token for all watchers at the end of their tails. Others get their own, as does a single watcher.
 
         Raises Incomplete if the leader of a watched group is silent.
         """
@@ -128,7 +128,7 @@ class WatcherTurns:
         return sorted(group for group in groups if group in unplaced or not self._positions.is_current(group, now))
 
     def start(self, watchers: Sequence[Watcher], revisions: Mapping[int, int], now: float) -> None:
-        """A watch without a token begins at `revisions`, which the leaders have named after its request had arrived.
+        """Start watchers. Those without a token begin at `revisions`, which the leaders named after the request came.
 
         Raises Incomplete if a watcher has waited too long for one of its leaders.
         """

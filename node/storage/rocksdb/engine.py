@@ -54,7 +54,7 @@ CHECKS_PER_MEMTABLE = 128
 
 
 class RocksdbEngine:
-    """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
+    """An Engine in the directory `path`, which it locks. Raises FolderError, or EngineFailed for unusable files."""
 
     name = "rocksdb"
     reuses_space_at_once = False
@@ -230,7 +230,7 @@ class RocksdbEngine:
         self._failure.record(EngineFailed(f"the storage engine in {self._folder} is closed"))
 
     async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
-        """See `TableImport.ingest`. A table bypasses the WAL, so the batches before it are synced first."""
+        """Add a table file (`TableImport.ingest`). It bypasses the WAL, so the batches before it are synced first."""
         await self.sync()
         while True:
             check()
@@ -246,7 +246,7 @@ class RocksdbEngine:
                 await asyncio.sleep(FLUSH_POLL_S)
 
     def _is_merge_behind(self) -> bool:
-        """A table lands in level 0 while that is being compacted. At full speed, ever larger merges would follow."""
+        """Whether ingested tables pile up in level 0. Ingesting at full speed would then cause ever larger merges."""
         with self._guard:
             if self._room.is_suspended:
                 return False
@@ -259,7 +259,7 @@ class RocksdbEngine:
             return number_of(self._database, "num-immutable-mem-table") > 0
 
     def _check_running(self) -> None:
-        """Requires the write lock. Once the background work has stopped, no flush would complete."""
+        """Raise once background work has stopped, because no flush would complete. Requires the write lock."""
         if self._reclaimer.is_stopped:
             raise EngineFailed(f"the storage engine in {self._folder} is closed")
 
@@ -275,19 +275,19 @@ class RocksdbEngine:
             self._background.shutdown()
 
     def _close_database(self) -> None:
-        """After a failure the database stays open until the process ends: closing would sync and fail again."""
+        """Close the database, except after a failure: closing would sync and fail again."""
         if self._failure.first is None:
             # rocksdict closes the database, and then reports that its own, needless flush was refused.
             with self._guard, ExpectedStatus("Shutdown in progress"):
                 self._database.close()
 
     def _reclaim(self) -> bool:
-        """Runs in the background thread."""
+        """Take one step of reclaiming space. Runs in the background thread."""
         with self._guard:
             return self._reclaimer.step()
 
     def _flush(self) -> None:
-        """Runs in the sync thread."""
+        """Sync the WAL, and flush the memtable if that is due. Runs in the sync thread."""
         with self._guard:
             self._database.flush_wal(True)
             if self._room.is_flush_due(self._memtable_bytes()):
@@ -302,7 +302,7 @@ class RocksdbEngine:
         self._database.flush(wait=False)
 
     def _check_room(self) -> None:
-        """Requires the write lock."""
+        """Suspend or resume compactions according to the free space. Requires the write lock."""
         if self._room.needs_switch():
             self._room.switch()
             self._garbage.note_options()
@@ -335,7 +335,7 @@ class RocksdbEngine:
                 Checkpoint(self._database).create_checkpoint(str(path))
 
     def _copy(self, path: Path) -> None:
-        """Runs in the background thread."""
+        """Write a durable checkpoint into a new directory. Runs in the background thread."""
         make_folder(path.parent)
         path.mkdir()
         copy = path / FILES

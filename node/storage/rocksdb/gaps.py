@@ -11,19 +11,19 @@ from ..engine import WriteBatch
 from ..keyspace import PREFIX_BYTES
 
 SCANS_PER_SEARCH = 31
-"""Every so many scans, one pays a second seek to look for a new gap. A prime, so that it meets each of a cycle."""
+"""One scan in this many pays a second seek to look for a new gap. A prime, so that each scan of a cycle gets a turn."""
 
 GAPS_PER_PREFIX_MAX = 16
 PREFIXES_MAX = 1_024
 """A put is compared with each gap of its prefix. Beyond these limits, the oldest are forgotten."""
 
 CHANGES_PER_SWEEP = 1_000_000
-"""A gap is forgotten if no scan has used it during so many changes."""
+"""A gap is forgotten if no scan has used it during this many changes."""
 
 
 @dataclass(slots=True)
 class Gap:
-    """From its start up to `end`, there has been no row at any sequence number from `since` on."""
+    """A key range, from its start up to `end`, that has had no row at any sequence number from `since` on."""
 
     end: bytes
     since: int
@@ -31,7 +31,7 @@ class Gap:
 
 
 class Gaps:
-    """`by_prefix` has the gaps by their start. Each lies within one prefix. Every write must pass `note_write`."""
+    """The known gaps, by key prefix and start. Each lies within one prefix. Every write must pass `note_write`."""
 
     def __init__(self) -> None:
         self.by_prefix: dict[bytes, dict[bytes, Gap]] = {}
@@ -39,7 +39,7 @@ class Gaps:
         self._changes = 0
 
     def is_search_due(self) -> bool:
-        """Counts a scan."""
+        """Count a scan, and return whether it should look for a new gap."""
         self._scans += 1
         return not self._scans % SCANS_PER_SEARCH
 
@@ -52,7 +52,7 @@ class Gaps:
         return gap
 
     def add(self, start: bytes, end: bytes, sequence: int) -> None:
-        """There is no row in this range now, and `sequence` is the latest number."""
+        """Remember a range that has no row now. `sequence` is the latest sequence number."""
         prefix = start[:PREFIX_BYTES]
         if len(prefix) < PREFIX_BYTES:
             return

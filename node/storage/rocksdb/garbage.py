@@ -55,7 +55,7 @@ class Sampler(Generic[Change]):
         self._next = 0
 
     def pick(self, changes: Iterable[Change], count: int) -> list[tuple[Change, int]]:
-        """Those of `count` changes that belong to the sample, each with the number of changes that it stands for."""
+        """The sampled ones among `count` changes, each with the number of changes that it stands for."""
         position = self._seen
         self._seen += count
         picked = []
@@ -69,7 +69,7 @@ class Sampler(Generic[Change]):
 
 
 class GarbageEstimate:
-    """`bytes` is the estimate. Methods that change it require the engine's write lock. They raise OSError.
+    """The estimated garbage, in `bytes`. Methods that change it require the engine's write lock, and raise OSError.
 
     `short_lived_bytes` counts the garbage in SHORT_LIVED apart. It has a second file, because earlier releases
     accept only one record in the first.
@@ -134,7 +134,7 @@ class GarbageEstimate:
             os.close(file)
 
     def _save(self) -> None:
-        """In place, which needs no free space, and without a sync: a wrong estimate does no harm to the rows."""
+        """Save the estimates in place, which needs no free space, and without a sync: a wrong one harms no row."""
         for file, estimate in zip(self._files, (self.bytes, self.short_lived_bytes), strict=True):
             os.pwrite(file, RECORD.pack(self._opening, min(estimate, 2**62)), 0)
         self._saved_bytes = self.bytes + self.short_lived_bytes
@@ -160,7 +160,7 @@ class GarbageEstimate:
 
 
 def saved_estimate(path: Path, last_opening: int) -> int | None:
-    """None unless the last opening of the database has saved it."""
+    """The estimate in a file. None unless the last opening of the database has saved it."""
     stored = path.read_bytes() if path.exists() else b""
     opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
     return estimate if opening == last_opening else None

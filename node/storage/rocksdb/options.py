@@ -103,7 +103,7 @@ def open_checkpoint(folder: Path) -> Rdict:
 
 
 def table_options(buffer_bytes: int) -> Options:
-    """For writing a table like the engine's own, which need not reach the disk."""
+    """The options for writing a table like the engine's own, which need not reach the disk."""
     options = _options_of(RocksdbConfig(), Cache(MIB))
     options.set_writable_file_max_buffer_size(buffer_bytes)
     options.set_bytes_per_sync(0)

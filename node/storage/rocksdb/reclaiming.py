@@ -32,7 +32,7 @@ FLUSH_POLL_S = 0.0002
 
 @dataclass(slots=True)
 class Pass:
-    """The estimates that it removes, the tables at its beginning, and the ranges that are left. None is an open end."""
+    """A running pass: the garbage that it removes, the tables at its start, and the ranges left (None: open end)."""
 
     garbage_bytes: int
     short_lived_bytes: int
@@ -129,7 +129,7 @@ class Reclaimer:
         return False
 
     def _is_busy(self) -> bool:
-        """Just before RocksDB delays writes, a flush waits for compactions, and would keep the write lock."""
+        """Whether RocksDB is about to delay writes. A flush would then wait for compactions, holding the write lock."""
         unsorted_files = number_of(self._database, "num-files-at-level0")
         return not self._room.is_suspended and unsorted_files >= self._config.unsorted_files_max // 2 - 2
 

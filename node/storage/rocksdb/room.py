@@ -33,7 +33,7 @@ BLOCK_BYTES = 4096
 """RocksDB compresses rows in blocks of about this size."""
 
 BLOCK_OVERHEAD_BYTES = 32
-"""For its checksum and its entry in the index."""
+"""The space for a block's checksum and its entry in the index."""
 
 
 def table_bytes_of(block: bytes | bytearray) -> int:
@@ -54,7 +54,7 @@ def number_of(database: Rdict, name: str) -> int:
 
 
 def level_sizes(database: Rdict) -> list[int]:
-    """In bytes, to the MiB."""
+    """The size of each level in bytes, rounded to MiB."""
     statistics = database.property_value("rocksdb.levelstats")
     assert statistics is not None, "every RocksDB has this property"
     return [int(line.split()[2]) * MIB for line in statistics.splitlines()[2:]]
@@ -78,7 +78,10 @@ def first_merge_bytes(sizes: list[int], base_level: int, base_level_bytes: int) 
 
 
 class CompactionRoom:
-    """Its methods take microseconds, except `switch` and `space`. They raise the errors of rocksdict, and OSError."""
+    """Compares the free space with what compactions need, and suspends or resumes them.
+
+    The methods take microseconds, except `switch` and `space`. They raise the errors of rocksdict, and OSError.
+    """
 
     def __init__(self, *, database: Rdict, config: RocksdbConfig, is_suspended: bool) -> None:
         self._database = database
@@ -113,7 +116,7 @@ class CompactionRoom:
         return max(0, on_disk - number_of(self._database, "total-sst-files-size"))
 
     def _needed_bytes(self) -> int:
-        """For any compaction, even if it finds nothing to drop, and a flush next to it."""
+        """The space for any one compaction, even if it drops nothing, and for a flush beside it."""
         database, config = self._database, self._config
         unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes
         merged = first_merge_bytes(level_sizes(database), number_of(database, "base-level"), config.base_level_bytes)
@@ -122,7 +125,7 @@ class CompactionRoom:
         return tables + 2 * number_of(database, "cur-size-all-mem-tables")
 
     def is_flush_due(self, memtable_bytes: int) -> bool:
-        """The table is written before the WAL is deleted, so a flush comes early, and waits if it does not fit."""
+        """Whether to flush. The table is written before the WAL is deleted, so it comes early, or waits for room."""
         if memtable_bytes < min(self._config.write_buffer_bytes, MEMTABLE_BYTES_MIN):
             return False
         free = self.free_bytes()

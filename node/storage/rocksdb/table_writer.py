@@ -28,7 +28,7 @@ FRAME = Struct(">Id?")
 """The length of an encoded part, its `cpu_s` and its `has_next_table`."""
 
 PART_BYTES_MAX = 256 * 1024
-"""As large as a chunk of rows, so that a slow link delivers it in the same time."""
+"""A part is as large as a chunk of rows, so that a slow link delivers it in the same time."""
 
 ROWS_PER_SCAN = 1024
 
@@ -38,7 +38,7 @@ Lowering it: a saturated machine, where a child needs seconds to start, spends m
 
 
 class TableOrder(NamedTuple):
-    """Keys are in hexadecimal."""
+    """The range of a checkpoint that the child process is to export. Keys are in hexadecimal."""
 
     checkpoint: str
     start: str
@@ -62,7 +62,7 @@ class StreamedTable:
         self.has_rows = False
 
     def add(self, rows: list[Row]) -> Iterator[TablePart]:
-        """Raises Damaged."""
+        """Write rows into the table, and yield the parts that are full. Raises Damaged."""
         keys, values = zip(*rows, strict=True)
         verify_rows(keys[0][0], values)
         deque(map(self._writer.__setitem__, keys, values), maxlen=0)  # a loop in C

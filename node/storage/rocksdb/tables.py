@@ -36,8 +36,8 @@ BUFFER_BYTES = 2 * MIB
 
 MERGE_POLL_S = 0.5
 MERGE_WAIT_S_MAX = 4.0
-"""For each piece, so about a minute for a table. In one long pause, the snapshot would count as stalled, its changed
-keys would pile up, and the leader could drop the log that follows it."""
+"""The wait for each piece, about a minute for a table. In one long pause, the snapshot would count as stalled, its
+changed keys would pile up, and the leader could drop the log that follows it."""
 
 Check = Callable[[], None]
 PARTS_AHEAD_MAX = 16
@@ -89,7 +89,7 @@ class ChildExport:
                 shutil.rmtree(checkpoint)
 
     def _run_child(self) -> None:
-        """Raises OSError and TableFailed."""
+        """Start the child process and queue its parts. Raises OSError and TableFailed."""
         with subprocess.Popen(  # noqa: S603 - this interpreter and a module of this package
             [sys.executable, "-P", "-m", table_writer.__name__],
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
@@ -119,7 +119,7 @@ class ChildExport:
 
 
 def _read_part(pipe: IO[bytes]) -> TablePart | None:
-    """None if the child has ended before the part was complete."""
+    """Read the next part. None if the child has ended before the part was complete."""
     header = pipe.read(FRAME.size)
     if len(header) < FRAME.size:
         return None
@@ -164,7 +164,7 @@ class ReceivedFile:
             self._thread.submit(self._path.unlink, missing_ok=True)
 
     async def _wait_for_merge(self) -> None:
-        """Stops asking once the merges have caught up, because each answer lists all files of the engine."""
+        """Wait while compactions lag. It stops asking once they catch up, because each answer lists all files."""
         for _ in range(int(MERGE_WAIT_S_MAX / MERGE_POLL_S)):
             self._is_paced = self._is_paced and self._is_merge_behind()
             if not self._is_paced:
@@ -243,7 +243,7 @@ class RocksdbTables:
         self._thread.shutdown()
 
     def _link_checkpoint(self, path: Path) -> None:
-        """Raises OSError on a file system without hard links, where RocksDB would copy all tables with the GIL held."""
+        """Create a checkpoint. Raises OSError without hard links: RocksDB would copy all tables holding the GIL."""
         self._checkpoints.mkdir(exist_ok=True)
         os.link(self._live_folder / "IDENTITY", path)
         path.unlink()
@@ -282,7 +282,7 @@ def try_ingest(database: Rdict, path: Path) -> bool:
 
 
 def _ingestion_error(error: Exception) -> Exception:
-    """After an I/O error the state of the manifest is unknown, unless the file system has merely refused a link."""
+    """Classify an error. An I/O error is fatal, as the manifest's state is unknown, unless only a link was refused."""
     message = str(error)
     if message.startswith("IO error") and "while link file" not in message:
         return Exception(message)

@@ -108,7 +108,7 @@ class RocksdbView:
         options.set_max_skippable_internal_keys(SKIPPED_MAX)
         self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
         self._snapshot: Snapshot | None = database.snapshot()
-        """For lookups, which use the Bloom filters. A seek would read a block of each level, which may be cold."""
+        """Serves lookups, which use the Bloom filters. A seek would read a block of each level, which may be cold."""
         self._guard = guard
         self._views = views
         views[self] = None

@@ -23,7 +23,7 @@ from .tables import Statement
 KEYS_PER_SELECT_MAX = 64
 RANGES_PER_SELECT_MAX = 16
 JOINED_LIMIT_MAX = 16
-"""Short scans share a statement. That halves the time of a seek, but makes each key dearer."""
+"""Short scans share a statement. That halves the time of a seek, but makes each key costlier."""
 WATCH_S = 0.5
 
 
@@ -59,7 +59,7 @@ class SqliteWriter:
             opened.pop_all()
 
     def _use_simple_queue(self) -> None:
-        """sqlitedict's `Queue` is written in Python, which makes each hand-over to the thread dearer."""
+        """sqlitedict's `Queue` is written in Python, which makes each hand-over to the thread costlier."""
         replaced, self._thread.reqs = self._thread.reqs, SimpleQueue()
         replaced.put(("", (), None, None))  # an empty statement, in case the thread is already waiting there
 

@@ -34,7 +34,7 @@ LARGE_VALUES_FORMAT = 3
 
 
 class SqliteEngine:
-    """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the file is unusable."""
+    """An Engine in the directory `path`, which it locks. Raises FolderError, or EngineFailed for an unusable file."""
 
     name = "sqlite"
     reuses_space_at_once = True
@@ -180,7 +180,7 @@ class SqliteEngine:
         return True
 
     def _close_other_files(self) -> None:
-        """The next start deletes them."""
+        """Close the second file of a rewrite, which the next start deletes."""
         if self._maintenance.rewrite is not None:
             self._maintenance.rewrite.target.close_for_deletion()
         if self._replaced is not None:
@@ -195,7 +195,7 @@ class SqliteEngine:
 
 
 def copy_file(path: Path, folder: Path) -> None:
-    """Write a durable copy of the database, as of one moment, into a new folder. Blocks; raises OSError.
+    """Write a durable copy of the database, as of one moment, into a new directory. Blocks; raises OSError.
 
     The WAL can't be restarted during the copy and grows with every write.
     """

@@ -78,7 +78,7 @@ class SqliteFile:
                 writer=self._writer, warming=self.warming, config=config, failure=self.failure, opened=opened
             )
             # What a killed process has left in the system's cache is readable from here on, so it must be durable.
-            # SQLite would sync the folder with its own first sync of the WAL, but it may never sync the WAL itself.
+            # SQLite would sync the directory with its own first sync of the WAL, but it may never sync the WAL itself.
             self.log.sync()
             sync_folder(path.parent)
             self.separates_large_values = bool(self.reader.rows(tables.GET_CONVERSION))

@@ -26,7 +26,7 @@ VACUUM_FREE_BYTES_MIN = 2 * MIB
 """With less free space on the device no pages are returned, because that needs some room in the WAL."""
 
 REWRITE_PAUSE_S = 300.0
-"""After a rewrite that was given up."""
+"""The pause after a rewrite that was given up."""
 
 _log = logging.getLogger(__name__)
 

@@ -178,7 +178,7 @@ def _delete_of(size: int) -> str:
 
 @cache
 def _select_of(size: int) -> str:
-    """Takes half the time of `size` separate reads.
+    """A statement that reads `size` keys, in half the time of separate reads.
 
     Python decodes the names of columns each time, so they are short.
     """

@@ -43,7 +43,7 @@ WAIT_SHARE_OF_FREE = 4
 is an estimate, and a checkpoint needs as much space again if the database file grows."""
 
 _SALT_OFFSET = 16
-"""Of 8 bytes in the header of the WAL that change with each restart (SQLite's file format, section 4.1)."""
+"""The offset of 8 bytes in the header of the WAL that change with each restart (SQLite's file format, section 4.1)."""
 
 
 class WriteAheadLog:
