@@ -518,7 +518,7 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     named = {name_of(path) for path in files if re.search(r"Touch|TOUCH|(\b|_)touch(\b|_)", path.read_text())}
     callers = {"api/client/_async/recipes.py", *(name for name in named if name.startswith("integrations/"))}
     callers.add("api/client/_core/calls.py")  # it lets the renewals of locks pass the window
-    callers.add("api/client/_core/batch_markers.py")  # it sends one as a marker
+    callers.add("api/client/_core/long_batch.py")  # it sends one as a marker
     callers.add("api/client/_core/outside_calls.py")  # it is the one write that causes no conflict
     old_names = {"api/client/deprecated.py"}  # a new operation has none
     assert sorted(named - callers - old_names) == sorted(listed)

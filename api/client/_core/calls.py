@@ -29,8 +29,7 @@ from ...proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
-from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
-from .earlier_patterns import fall_back_to_pcre
+from .earlier_nodes import explained, fall_back_to_pcre, keep_edits_at, refusal_for_first_release
 from .liveness import standstill_s
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt

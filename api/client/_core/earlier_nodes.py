@@ -4,6 +4,9 @@ Protobuf ignores unknown fields. Since release 8549a2d, a new field travels in a
 release 21e0793 would drop a condition or a TTL, so the client refuses for them. They form no cluster with later nodes.
 """
 
+from copy import copy
+from typing import Any
+
 from google.protobuf.message import Message
 
 from ....ring.access import Right
@@ -13,6 +16,7 @@ from ....ring.feature_levels import (
     HEALING_LEVEL,
     LARGE_TRANSACTIONS_LEVEL,
     LATEST_RULES_LEVEL,
+    PYTHON_PATTERNS_LEVEL,
     QUERY_ACTIONS_LEVEL,
     SELECTION_LEVEL,
     VALUES_LEVEL,
@@ -251,3 +255,37 @@ def has_wrapped_condition(request: Message) -> bool:
 def needs_level_2(operation: auth_pb2.AccessOperation) -> bool:
     has_new_right = any(each.right in RIGHTS_OF_LEVEL_2 for each in operation.put_role.grants)
     return has_new_right or operation.HasField("put_limited_role")
+
+
+def _filter_holder(request: Message) -> Any:
+    if isinstance(request, kv_pb2.DeleteMatchesRequest):
+        request = request.query
+    return getattr(request, "criteria", request)
+
+
+def remove_dialects(request: Message) -> bool:
+    """Makes the request what a client of version 0.4.0 sends. Returns whether that has changed it."""
+    holder = _filter_holder(request)
+    if "(?#" not in (text := getattr(holder, "filter", "")):
+        return False
+    from ..._internal.filters.python_patterns import without_dialects  # an application without filters starts faster
+
+    holder.filter = without_dialects(text)
+    return bool(holder.filter != text)
+
+
+def fall_back_to_pcre(request: Message) -> None:
+    """Warns and removes the dialect markers, so that a result does not depend on which node leads a partition."""
+    may_have_filter = hasattr(request, "criteria") or hasattr(request, "filter") or hasattr(request, "query")
+    if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
+        return
+    from ..._internal.filters.python_patterns import MISJUDGED_MARKER
+    from ..._internal.program_warnings import warn_program
+
+    if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
+        warn_program(
+            f"below feature level {PYTHON_PATTERNS_LEVEL}, this compiled pattern is read as PCRE and may select other "
+            rf"records than `re` does (\w, \d, \s and \b are ASCII-only): {HOW_TO_UPGRADE}; "
+            "or pass the pattern as a string in $regex to accept that"
+        )
+    remove_dialects(request)

@@ -5,22 +5,36 @@ commands under the same ids, and each is applied once. Changing either rule brea
 
 Clients up to 0.4.0 never cut, so a batch with the caller's id stays whole if the nodes may accept it. Their limits
 decide only that, and never where the cuts are.
+
+If the list or the limits change before a call is repeated, it could be applied both whole and in chunks, whose ids
+differ. So a batch that is cut first uses up the caller's id in each partition that it writes, with a *marker*: a write
+whose condition fails. The partition stores that outcome, and rejects any other command with the same id.
 """
 
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
 from ....ring.feature_levels import CHECKED_BATCH_IDS_LEVEL
+from ..._internal.arguments import to_bytes
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
-from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
+from ...errors import TRANSIENT_ERRORS, InDoubt, KeyNotFound, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Get
+from ..operations import Delete, Get, Operation, Touch
 from .batch import list_items_in
-from .batch_markers import check_markers, markers_for
 from .retry_groups import OperationResult
+from .retry_state import LOGGED_REFUSALS, without_doubt
 from .routing import Routing
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
+
+MARKERS_PER_REQUEST = 256
+UNREACHABLE_VERSION = 2**62
+
+LIMITS_CHANGED = (
+    "this request_id was used for another batch, or under other batch limits of the nodes. Nothing was sent, because "
+    "writes could be applied twice: read the records to learn which of them the earlier call applied"
+)
+
 
 FRAMING_BYTES_MAX = 20
 """The most bytes that a request adds to each operation: a tag, a length and an anchor."""
@@ -149,3 +163,39 @@ def not_sent(cause: RingholdError) -> RingholdError:
     if isinstance(cause, InDoubt):
         return error_for(Reason.TIMED_OUT, message)
     return error_for(cause.reason, message, cause.details)
+
+
+def markers_for(
+    operations: Sequence[Operation], chunks: Sequence[slice], routing: Routing
+) -> Iterator[list[Operation]]:
+    """Yields the batches of markers, which are sent under the caller's id before the chunks."""
+    firsts: dict[int | None, Operation] = {}
+    digest = sha256(b"".join(b"%d," % chunk.stop for chunk in chunks))
+    for position, operation in enumerate(operations):
+        if not isinstance(operation, Get) and not operation.request_id:
+            key = to_bytes("key", operation.key)
+            firsts.setdefault(routing.partition_of(key), operation)
+            digest.update(b"%d %d %b" % (position, len(key), key))
+    # A list with other keys or cuts gets other markers, so it is rejected before its first chunk.
+    version = UNREACHABLE_VERSION + int.from_bytes(digest.digest()[:7], "big")
+    markers = [marker_for(write, version) for write in firsts.values()]
+    for start in range(0, len(markers), MARKERS_PER_REQUEST):
+        yield markers[start : start + MARKERS_PER_REQUEST]
+
+
+def marker_for(write: Operation, version: int) -> Operation:
+    if isinstance(write, Delete):  # a full disk accepts only deletes
+        return Delete(write.key, if_version=version)
+    return Touch(write.key, None, if_version=version)
+
+
+def check_markers(results: Sequence[OperationResult]) -> None:
+    """Checks the results of markers. Raises RingholdError unless the chunks can be sent safely."""
+    for result in results:
+        if not isinstance(result, RingholdError) or isinstance(result, KeyNotFound):
+            continue
+        if result.reason == Reason.REQUEST_ID_REUSED:
+            raise error_for(Reason.REQUEST_ID_REUSED, LIMITS_CHANGED)
+        # Resolving a whole batch may have aborted the first command of a partition, but not its later ones.
+        if result.reason not in LOGGED_REFUSALS or result.reason == Reason.REQUEST_ABORTED:
+            raise without_doubt(result)

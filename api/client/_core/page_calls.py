@@ -13,16 +13,25 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, TypeAlias
 
+from google.protobuf.message import Message
+
 from ....ring.topology import group_of_partition
+from ..._internal.filters.conditions import And, Compare, OneOf, Or
+from ..._internal.filters.parsing import parse_filter
+from ..._internal.indexes.index_values import encode_index_value, join_fields, with_directions
 from ..._internal.indexes.selections import has_shares
+from ..._internal.values.comparisons import Operand, Operator
+from ..._internal.values.paths import Path, names_of
 from ..._internal.wire import page_token
+from ..._internal.wire.claims import first_whole_values, key_of_claim
 from ..._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, member_of
 from ..._internal.wire.coalescing import CoalescingState, LookupGroup, observe
+from ..._internal.wire.hash_tags import tag_of, tagged_key
 from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
 from ..._internal.wire.positions import Cursor, choice_in, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
-from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, Reason, RingholdError
-from ...proto.ringhold.v1 import kv_pb2
+from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, InvalidRequest, Reason, RingholdError
+from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .calls import (
     ATTEMPT_S_MIN,
@@ -40,9 +49,14 @@ from .calls import (
     SegmentCall,
     SendAll,
 )
-from .page_routes import AnyPageRequest, DirectedPageCall, directing_key, observe_claims
 from .split_batch import NODE_LIMITS
-from .wire import PageResponse, copy_message
+from .wire import PageRequest, PageResponse, copy_message, missing_partitions_of
+
+AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
+
+CLAIMED_INDEXES_MAX = 1_024
+"""The size at which a cache of indexes with claims is cleared. That costs each of them one slower lookup."""
+
 
 LEADERS_MAX = 16
 """With more leaders the client asks a gateway, which has connections to all of them anyway."""
@@ -75,6 +89,30 @@ def page_call(
     else:
         call = PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
     return call.at_nearest_replica() if request.consistency == kv_pb2.CONSISTENCY_STALE else call
+
+
+class DirectedPageCall(ReadCall[Result]):
+    """Fetches a page from the leader of the partition of `key`."""
+
+    lane = "lookups"
+    _shares_calls = False
+
+    def __init__(
+        self, *, context: CallContext, key: bytes, timeout_s: float, request: Message, accept: Callable[..., Result]
+    ) -> None:
+        attempt_timeout_s = context.config.bulk_attempt_timeout_s
+        super().__init__(context, key, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
+        self._query = request
+
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        header = kv_pb2.Header()  # faster than with keywords
+        header.partition = self._partition() or 0
+        header.topology_epoch = response.topology_epoch
+        if response.stale or missing_partitions_of(response):  # then the leader may still be failing
+            header.stale = True
+        self._context.routing.observe_header(header, self._address, now)
+        observe_claims(self._context, self._query, response)
+        return Finish(self._parse(response))
 
 
 class PageCall(ReadCall[Result]):
@@ -311,3 +349,100 @@ def sum_counts(shares: Sequence[kv_pb2.PageShare]) -> tuple[int, bytes]:
         if last or partition not in counts:
             return total, page_token.count_position(group_of_partition(partition), last)
     return total, b""
+
+
+def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
+    """A key of the partition whose leader can answer alone: that of the hash tag, or of a unique value's claim.
+
+    A lookup of several unique values has no partial results, so the leader of the first serves as its gateway.
+    """
+    if isinstance(request, queries_pb2.QueryRequest):
+        return tag_of(request.criteria) or _claim_of(context, request)
+    if isinstance(request, kv_pb2.GetByIndexRequest) and (claims := context.claimed_indexes.get(request.index)):
+        values = first_whole_values(request, claims.fields)
+        if values is not None:
+            return _claim_key(claims, values)
+    return tagged_key(request)
+
+
+def _claim_key(claims: kv_pb2.IndexClaims, values: Sequence[bytes | None]) -> bytes:
+    if claims.descending:
+        values = with_directions(values, claims.descending)
+    value = join_fields(values) if len(values) > 1 else values[0] or b""
+    return key_of_claim(escaped(claims.name.encode()) + escaped(value))
+
+
+def _detached(claims: kv_pb2.IndexClaims) -> kv_pb2.IndexClaims:
+    """Copies the claims, because a part of a message keeps the whole response in memory."""
+    return copy_message(claims)
+
+
+def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes | None:
+    """Guesses the key of the query's claim from the unique indexes that have served queries of this prefix."""
+    known = context.claimed_paths.get(request.criteria.prefix)
+    if not known or request.consistency == kv_pb2.CONSISTENCY_STALE:
+        return None
+    given = equalities_in(request.criteria.filter)
+    for paths, claims in list(known.items()):
+        if all(path in given for path in paths):
+            try:
+                values = [None if given[path] is None else encode_index_value(given[path]) for path in paths]
+            except InvalidRequest:  # no index has such a value
+                return None
+            return _claim_key(claims, values)
+    return None
+
+
+def equalities_in(text: str) -> dict[Path, Any]:
+    """The first value with which a filter compares each path. A model's filter has that within an `$or`.
+
+    >>> equalities_in('{"a": 1, "b": {"$gt": 2}, "$or": [{"c": 3}, {"c": 4}, {"d": {"$in": [5]}}]}')
+    {('a',): 1, ('c',): 3, ('d',): 5}
+    """
+    parsed = parse_filter(text or "{}")
+    if parsed.equality is not None:
+        return {(parsed.equality.field,): parsed.equality.value}
+    found: dict[Path, list[Operand]] = {}
+    left = [parsed.root]
+    for each in left:
+        if isinstance(each, And | Or):
+            left += each.parts
+        elif isinstance(each, OneOf):
+            found.setdefault(each.path, []).extend(each.operands)
+        elif isinstance(each, Compare) and each.operator is Operator.EQUAL:
+            found.setdefault(each.path, []).append(each.operand)
+    return {path: some[0].value for path, some in found.items() if some and not some[0].is_composite}
+
+
+def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:
+    known = context.claimed_paths
+    if response.HasField("claims"):
+        if response.claims in list(known.get(criteria.prefix, {}).values()):
+            return
+        if len(known) >= CLAIMED_INDEXES_MAX:
+            known.clear()
+        paths = tuple(map(names_of, response.claims.paths))
+        known.setdefault(criteria.prefix, {})[paths] = _detached(response.claims)
+    elif indexes := known.get(criteria.prefix):
+        given = equalities_in(criteria.filter).keys()
+        known[criteria.prefix] = {paths: each for paths, each in list(indexes.items()) if not given >= set(paths)}
+
+
+def observe_claims(context: CallContext, request: Message, response: Any) -> None:
+    """Records whether the index of a query has claims for lookups. Each response and partial result says so."""
+    if not isinstance(request, kv_pb2.GetByIndexRequest):
+        if isinstance(request, queries_pb2.QueryRequest):
+            _observe_claimed_paths(context, request.criteria, response)
+        return
+    known = context.claimed_indexes
+    if response.HasField("claims"):
+        if len(known) >= CLAIMED_INDEXES_MAX:
+            known.clear()
+        known[request.index] = _detached(response.claims)
+    elif known:
+        known.pop(request.index, None)
+
+
+def escaped(part: bytes) -> bytes:
+    """The name or the value of an index entry as nodes store it (node/storage/keyspace.py)."""
+    return part.replace(b"\x00", b"\x00\xff") + VALUE_END

@@ -31,7 +31,7 @@ from ..results import Match, Record
 from . import wire
 from .calls import UNANSWERED
 from .config import ClientConfig
-from .earlier_patterns import remove_dialects
+from .earlier_nodes import remove_dialects
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""

@@ -17,7 +17,7 @@ from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
 from ..results import QueryExplanation
 from . import wire
-from .earlier_patterns import remove_dialects
+from .earlier_nodes import remove_dialects
 from .pages import Pages, encode_token
 
 OFFSET_MARK = b"\x00offset"

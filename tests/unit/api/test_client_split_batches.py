@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 from support.client_core import ENDPOINTS, PARTITIONS, batch_results, core_with_topology, error, keys_of, new_core
 
-from ringhold.api.client._core.batch_markers import check_markers
 from ringhold.api.client._core.calls import Finish, ResponseReceived, SendRequest
-from ringhold.api.client._core.long_batch import LongBatch
+from ringhold.api.client._core.long_batch import LongBatch, check_markers
 from ringhold.api.client._core.retry_groups import OperationResult
 from ringhold.api.client._core.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
 from ringhold.api.client.operations import Delete, Get, Operation, Patch, Set
