@@ -124,7 +124,7 @@ class Routing:
         self.reads_during_restores = 0
         """The number of responses with `version_may_return`."""
         self.is_first_release = False
-        """Whether the cluster runs release 21e0793. Its upgrade gives it another id."""
+        """Whether the cluster runs the first release (earlier_nodes.py). Its upgrade gives it another id."""
         self.metadata: Metadata = (*credentials, (CLIENT_RELEASE_KEY, __version__))
         self.mixed_endpoints_error: ClusterMismatch | None = None
         """Set if the client was created with endpoints of different clusters. Then no call succeeds."""

@@ -44,7 +44,7 @@ class SplitBatch:
         self._count = len(operations)
         self._parts: list[Sequence[int]] = []
         self.calls: list[BatchCall] = []
-        # Release 21e0793 places keys differently, and a batch with a part that it lacks is refused as a whole.
+        # The first release places keys differently, and a batch with a part that it lacks is refused as a whole.
         may_split = context.routing.partition_count and not context.routing.is_first_release
         if may_split and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
             self._split(encoded)
