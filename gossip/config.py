@@ -118,10 +118,9 @@ class GossipConfig:
     sockets and memory when many members hang."""
 
     def __post_init__(self) -> None:
+        is_timeout_valid = 0 < self.probe_timeout_s <= self.probe_interval_s
         rules = {
-            "probe_timeout_s must be above 0, and at most the interval": 0
-            < self.probe_timeout_s
-            <= self.probe_interval_s,
+            "probe_timeout_s must be above 0, and at most the interval": is_timeout_valid,
             "relay_timeout_share must be between 0 and 1": 0 < self.relay_timeout_share < 1,
             "suspicion_max_factor must be at least 1": self.suspicion_max_factor >= 1,
             "suspicion_confirmations must be at least 1": self.suspicion_confirmations >= 1,

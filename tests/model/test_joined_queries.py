@@ -329,11 +329,11 @@ async def test_that_check_fails_if_a_member_joins_a_request_in_flight(monkeypatc
     """The planted bug leaves a party open."""
 
     def close(party):
-        party._asking = party.members
-        party._shape.sent.add(party)
-        if len(party.members) == 1:
-            party._shape.collecting = None
-        return party.members
+        party._included = party.lookups
+        party._state.in_flight.add(party)
+        if len(party.lookups) == 1:
+            party._state.collecting = None
+        return party.lookups
 
     monkeypatch.setattr(coalescing.LookupGroup, "close", close)
     with pytest.raises(AssertionError, match="k-"):

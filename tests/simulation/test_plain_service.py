@@ -45,15 +45,15 @@ def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.Mo
     """The planted bug leaves a party open after its request was sent."""
 
     def close(party: coalescing.LookupGroup) -> Sequence[CoalescedLookup]:
-        party._asking = party.members
-        party._shape.sent.add(party)
-        if len(party.members) == 1:
-            party._shape.collecting = None
-        return party.members
+        party._included = party.lookups
+        party._state.in_flight.add(party)
+        if len(party.lookups) == 1:
+            party._state.collecting = None
+        return party.lookups
 
     def end(party: coalescing.LookupGroup) -> None:
-        if party._shape.collecting is party:
-            party._shape.collecting = None
+        if party._state.collecting is party:
+            party._state.collecting = None
         party.is_closed = True
         original_end(party)
 

@@ -111,9 +111,8 @@ def _operation_of(name: str, written: object) -> tuple[str, str | None]:
     if operator not in FUNCTIONS:
         shown = repr(operator)[:40]
         raise invalid_aggregate(f"the measure {name!r} has the operator {shown}: use one of {', '.join(FUNCTIONS)}")
-    if (operator == "$count" and operand == {}) or (
-        operator == "$sum" and type(operand) in (int, float) and operand == 1
-    ):
+    sums_ones = operator == "$sum" and type(operand) in (int, float) and operand == 1
+    if sums_ones or (operator == "$count" and operand == {}):
         return "$count", None
     if not isinstance(operand, str):
         raise invalid_aggregate(f"{operator} of the measure {name!r} takes the path of one field, and no expression")

@@ -343,14 +343,15 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
     if stored is None:
         return bound.text
     # A strict edit with a string is for a model's `str`.
-    if isinstance(bound.value, str) and not edit.is_strict and _are_amounts(bound.text, stored):
+    if isinstance(bound.value, str) and not edit.is_strict and _compare_as_numbers(bound.text, stored):
         bound = Bound(number_in(bound.text), bound.text, number_in, "a number")
     present = bound.read(stored)
     if present is None:
         raise NotPatchable(f"it is not {bound.expected}")
     if edit.is_strict and type_of(stored) != type_of(bound.text):
         raise NotPatchable(f"it is not a {type_of(bound.text)}")
-    if present <= bound.value if edit.kind is EditKind.MINIMUM else present >= bound.value:
+    keeps_stored = present <= bound.value if edit.kind is EditKind.MINIMUM else present >= bound.value
+    if keeps_stored:
         return stored
     if not isinstance(present, Decimal):
         return bound.text
@@ -358,7 +359,7 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
     return b'"%b"' % digits if stored.startswith(b'"') else digits
 
 
-def _are_amounts(text: bytes, stored: bytes) -> bool:
+def _compare_as_numbers(text: bytes, stored: bytes) -> bool:
     """Whether both are compared as numbers. Two hexadecimal strings are not, although "1e02" spells a number."""
     if number_in(text) is None or number_in(stored) is None:
         return False

@@ -28,7 +28,7 @@ FEW_VALUES_MAX = 8_192
 """This many values take at most about 2 MiB when decoded."""
 
 _BITS = bytes.maketrans(b"[{]}", b"1100")
-_NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
+_NOT_BRACKET_OR_QUOTE = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
 _NOT_OPENING = bytes(set(range(256)) - set(b"{["))
 _RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (itemgetter(-1), max))
@@ -44,12 +44,12 @@ _HIGH = rb"[dD][89abAB][0-9a-fA-F]{2}"
 _LOW = rb"[dD][c-fC-F][0-9a-fA-F]{2}"
 _ESCAPE_TO_MASK = re.compile(rb"\\u(?:(?=0000)|(?=%b(?!\\u%b))|(?=%b)(?<!\\u%b\\u))" % (_HIGH, _LOW, _LOW, _HIGH))
 r"""The `\u` of the mark itself, of a high surrogate without a low one, and of a low one without a high one."""
-_ESCAPE_OF_ITS_OWN = re.compile(rb"\\u(?!(?<=\\u%b\\u)%b)" % (_HIGH, _LOW))
+_ESCAPE_NOT_ENDING_PAIR = re.compile(rb"\\u(?!(?<=\\u%b\\u)%b)" % (_HIGH, _LOW))
 
 # UTF-8 never has these bytes, so they can stand in for others while a text is rewritten.
 _ESCAPED_BACKSLASH = b"\xf8"
 _ESCAPED_QUOTE = b"\xf9"
-_PLACE = b"\xfa"
+_PLACEHOLDER = b"\xfa"
 
 _validate = msgspec.json.Decoder(msgspec.Raw).decode
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -125,10 +125,10 @@ def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
         if comma is None:
             yield PIECE_BYTES
             continue
-        members |= (some := _some_members(b"%b%b}" % (opening, text[start:comma])))
+        members |= (some := _members_of_piece(b"%b%b}" % (opening, text[start:comma])))
         yield comma - start + len(some) * DECODED_MEMBER_WORK
         opening, start = b"{", comma + 1
-    members |= _some_members(b"{" + text[start:]) if start else _decode_members(text)
+    members |= _members_of_piece(b"{" + text[start:]) if start else _decode_members(text)
     return members
 
 
@@ -142,7 +142,7 @@ def array_cuts(text: bytes | msgspec.Raw) -> Sliced[list[int]]:
     return cuts
 
 
-def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
+def _members_of_piece(text: bytes) -> dict[str, msgspec.Raw]:
     """Decodes one piece of an object. The object is valid if every piece is valid and has a member."""
     members = _decode_members(text)
     if not members:
@@ -177,7 +177,7 @@ def _first_outer_comma(piece: bytes, depth: int) -> int | None:
 
 def _brackets(text: bytes) -> bytes:
     """The brackets outside strings, as 1 (opening) or 0 (closing). The text must have no escaped quotes."""
-    marks = text.translate(None, _NO_STRUCTURE)
+    marks = text.translate(None, _NOT_BRACKET_OR_QUOTE)
     return b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
 
 
@@ -192,14 +192,14 @@ def masked(text: bytes) -> Sliced[bytes]:
     try:
         text.decode()
     except UnicodeDecodeError as error:
-        raise BrokenJson(f"is not valid JSON: no UTF-8 {_place_after(text[: error.start])}") from None
+        raise BrokenJson(f"is not valid JSON: no UTF-8 {_line_and_column(text[: error.start])}") from None
     pieces = []
     for piece in _pieces(_hide_escapes(text)):
         parts: list[bytes] = []
         for part in _parts_between_escapes(piece):
             if parts:
                 yield PIECE_BYTES
-            parts.append(_ESCAPE_TO_MASK.sub(_PLACE, part).replace(_PLACE, rb"\u0000"))
+            parts.append(_ESCAPE_TO_MASK.sub(_PLACEHOLDER, part).replace(_PLACEHOLDER, rb"\u0000"))
         pieces.append(_show_escapes(_with_masked_constants(b"".join(parts))))
         yield len(piece) * MASKING_WORK_FACTOR
     text = b"".join(pieces)
@@ -242,7 +242,7 @@ def _pieces(text: bytes) -> Iterator[bytes]:
 def _parts_between_escapes(piece: bytes) -> Iterator[bytes]:
     """Cuts a piece that is long because of one string, but not within a pair of surrogates."""
     start = 0
-    while cut := _ESCAPE_OF_ITS_OWN.search(piece, start + 2 * PIECE_BYTES):
+    while cut := _ESCAPE_NOT_ENDING_PAIR.search(piece, start + 2 * PIECE_BYTES):
         yield piece[start : cut.start()]
         start = cut.start()
     yield piece[start:]
@@ -253,10 +253,10 @@ def _with_masked_constants(piece: bytes) -> bytes:
         return piece
     parts = piece.split(b'"')  # every second one is outside of strings
     # A mask is a string, so {NaN: 1} would become valid. The question mark keeps it broken.
-    outside = _CONSTANT_AS_NAME.sub(b"?", _PLACE.join(parts[::2]))
+    outside = _CONSTANT_AS_NAME.sub(b"?", _PLACEHOLDER.join(parts[::2]))
     for constant, mask in zip(_CONSTANTS, _MASKS, strict=True):
         outside = outside.replace(constant, mask)
-    parts[::2] = outside.split(_PLACE)
+    parts[::2] = outside.split(_PLACEHOLDER)
     return b'"'.join(parts)
 
 
@@ -271,11 +271,11 @@ def _show_escapes(text: bytes) -> bytes:
 def _problem(text: bytes, error: msgspec.DecodeError) -> str:
     found = re.fullmatch(r"JSON is malformed: (.*) \(byte (\d+)\)", str(error))
     if found is None:
-        return f"unexpected end {_place_after(unmasked(text))}"
-    return f"{found[1]} {_place_after(unmasked(text[: int(found[2])]))}"
+        return f"unexpected end {_line_and_column(unmasked(text))}"
+    return f"{found[1]} {_line_and_column(unmasked(text[: int(found[2])]))}"
 
 
-def _place_after(before: bytes) -> str:
+def _line_and_column(before: bytes) -> str:
     line = before.count(b"\n") + 1
     column = len(before.rpartition(b"\n")[2].decode(errors="replace")) + 1
     return f"at line {line}, column {column}"

@@ -55,7 +55,10 @@ def as_meant_for(stored: bytes, values: list[Value]) -> list[Value]:
     """Takes operands such as {"$date": ...} literally if the stored list itself holds such objects."""
     if not (held := [name for each in CONVERSIONS if (name := b'"%b"' % each.encode()) in stored]):
         return values
-    return [Value(it.written, None, it.written) if any(each in it.written for each in held) else it for it in values]
+    return [
+        Value(value.written, None, value.written) if any(name in value.written for name in held) else value
+        for value in values
+    ]
 
 
 class Lists:

@@ -299,7 +299,7 @@ class Automaton:
         self._starts = sorted(map(folded, starts) if positions.is_caseless else starts)
 
     def for_length(self, length: int) -> "Automaton":
-        """The automaton for a text of this length. A search that may be refused gets an empty cache, to be repeatable."""
+        """The automaton for a text of this length. A search that may be refused gets a new one, to be repeatable."""
         if self._size * min(length, _WIDTHS_PER_PIECE * self._shape.width) <= UNLIMITED_SEARCH_MAX:
             return self
         return Automaton(positions=self._positions, shape=self._shape, work_type=LimitedWork)

@@ -78,10 +78,10 @@ def sync_path(path: os.PathLike[str]) -> None:
         os.close(descriptor)
 
 
-def complete_syncs(folder: os.PathLike[str]) -> None:
+def complete_syncs(directory: os.PathLike[str]) -> None:
     """Make durable what a library has synced with a plain `fsync` on the drive of this directory. Raises OSError."""
     if FULL_SYNC is not None:
-        sync_path(folder)
+        sync_path(directory)
 
 
 def _full_sync(descriptor: int) -> bool:

@@ -73,7 +73,7 @@ class MemberReader:
         return list(map(astuple, map(self._decode, texts)))
 
 
-class Lookup(NamedTuple):
+class StepLookup(NamedTuple):
     """Finds one step of a path: the positions of its names in a `MemberReader`, and the JSON if all are missing."""
 
     positions: tuple[int, ...]
@@ -109,13 +109,13 @@ class IndexPaths:
         self.entries_max = ENTRIES_MAX if definition.rules > FIRST_RULES else FIRST_ENTRIES_MAX
         self.keeps_objects_together = definition.rules > FIRST_RULES and definition.may_share_arrays
 
-    def _lookup(self, field: IndexField, depth: int) -> Lookup:
+    def _lookup(self, field: IndexField, depth: int) -> StepLookup:
         step, *inner = field.steps[depth:]
         positions = tuple(self.readers[depth].positions[name] for name in step.member_names)
         if step.default is not None:
-            return Lookup(positions, step.default.encode())
+            return StepLookup(positions, step.default.encode())
         # A record that lacks an object also lacks the fields in it, so their defaults count.
-        return Lookup(positions, b"{}" if any(each.default is not None for each in inner) else b"null")
+        return StepLookup(positions, b"{}" if any(each.default is not None for each in inner) else b"null")
 
     def array_positions(self, places: Iterable[int], depth: int) -> dict[int, int]:
         """Maps each field whose step at `depth` is a number to that position in an array."""
@@ -250,7 +250,7 @@ class PathWalk:
         yield len(rows) * ELEMENT_WORK_BYTES
         return by_name + rows
 
-    def _has_member(self, elements: Sequence[bytes], lookups: Sequence[Lookup], depth: int) -> Sliced[bool]:
+    def _has_member(self, elements: Sequence[bytes], lookups: Sequence[StepLookup], depth: int) -> Sliced[bool]:
         for element in elements:
             if element[0] == _OBJECT:
                 members = self._paths.readers[depth].read(element)

@@ -82,7 +82,8 @@ def sort_value_of(fields: Sequence[bytes | None], inverted: frozenset[int]) -> b
     if not inverted:
         return join_fields(fields)
     parts = [join_fields([field])[len(COMPOUND) :] for field in fields]
-    return COMPOUND + b"".join([it.translate(INVERTED_BYTES) if at in inverted else it for at, it in enumerate(parts)])
+    directed = [part.translate(INVERTED_BYTES) if place in inverted else part for place, part in enumerate(parts)]
+    return COMPOUND + b"".join(directed)
 
 
 @lru_cache(maxsize=ORDERS_CACHED_MAX)

@@ -30,15 +30,15 @@ _SECOND = timedelta(seconds=1)
 _FORMS = "a zone is UTC, a name such as Europe/Berlin, an offset (+05:30) or a rule such as CET-1CEST,M3.5.0,M10.5.0/3"
 
 _OFFSET = re.compile(r"[+-](?:[01][0-9]|2[0-3])(?::?[0-5][0-9])?")
-_NAME = r"(?:[A-Za-z]{3,6}|<[-+0-9A-Za-z]{3,6}>)"
-_WEST = r"([+-]?[01]?[0-9](?::[0-5][0-9])?)"
+_ABBREVIATION = r"(?:[A-Za-z]{3,6}|<[-+0-9A-Za-z]{3,6}>)"
+_OFFSET_WEST = r"([+-]?[01]?[0-9](?::[0-5][0-9])?)"
 _CHANGE = r",M([1-9]|1[0-2])\.([1-5])\.([0-6])(?:/(-?[0-9]{1,2}(?::[0-5][0-9])?))?"
-_RULE = re.compile(f"{_NAME}{_WEST}{_NAME}{_WEST}?{_CHANGE}{_CHANGE}")
-_CONSTANT_RULE = re.compile(f"({_NAME}){_WEST}")
-_PLACE = r"[A-Z][-+\w]{0,19}(?:/[A-Z][-+\w]{0,19}){0,2}"
+_RULE = re.compile(f"{_ABBREVIATION}{_OFFSET_WEST}{_ABBREVIATION}{_OFFSET_WEST}?{_CHANGE}{_CHANGE}")
+_CONSTANT_RULE = re.compile(f"({_ABBREVIATION}){_OFFSET_WEST}")
+_ZONE_NAME = r"[A-Z][-+\w]{0,19}(?:/[A-Z][-+\w]{0,19}){0,2}"
 """The name of a zone. The capitals keep out `localtime` and `right/`, and no dot leads out of the database."""
-_NAMED = re.compile(rf"({_PLACE})(?:~([0-9a-f]{{8}}))?", re.ASCII)
-_RESOLVED = re.compile(rf"({_PLACE})~([-\w]{{9,{TRANSITIONS_BYTES_MAX}}})", re.ASCII)
+_NAMED = re.compile(rf"({_ZONE_NAME})(?:~([0-9a-f]{{8}}))?", re.ASCII)
+_RESOLVED = re.compile(rf"({_ZONE_NAME})~([-\w]{{9,{TRANSITIONS_BYTES_MAX}}})", re.ASCII)
 
 
 class ClockChange(NamedTuple):
@@ -77,13 +77,13 @@ class TimeZone:
             return TimeZone(text)
         if _OFFSET.fullmatch(text):
             return TimeZone(text, _duration(f"{text[:3]}:{text[3:].lstrip(':')}"))
-        if (zone := _of_rule(text)) is not None:
+        if (zone := _parse_rule(text)) is not None:
             return zone
         if resolved := _RESOLVED.fullmatch(text):
             return _with_transitions(*resolved.groups())
         if (named := _NAMED.fullmatch(text)) is None:
             raise ValueError(_FORMS)
-        zone = _resolved(named[1])
+        zone = _from_database(named[1])
         if named[2] and zone.short_text != text:
             raise ValueError("the database of zones on this machine has other transitions: give only the name")
         return zone
@@ -164,7 +164,7 @@ def changed_zones(texts: Iterable[str]) -> list[str]:
     changed = set()
     for found in _RESOLVED.finditer(" ".join(texts)):
         with suppress(ValueError):  # it only looks like a zone, or the database lacks it
-            if _with_transitions(*found.groups()).short_text != _resolved(found[1]).short_text:
+            if _with_transitions(*found.groups()).short_text != _from_database(found[1]).short_text:
                 changed.add(found[1])
     return sorted(changed)
 
@@ -184,7 +184,7 @@ def _with_zones_as(text: str, spell: Callable[[TimeZone], str]) -> str:
     return _RESOLVED.sub(spelled, text) if "~" in text else text
 
 
-def _of_rule(text: str) -> TimeZone | None:
+def _parse_rule(text: str) -> TimeZone | None:
     """Parses a TZ rule, or returns None. One without changes becomes an offset, which nodes of all releases read."""
     if rule := _CONSTANT_RULE.fullmatch(text):
         if not (offset := -_duration(rule[2])):
@@ -204,7 +204,7 @@ def _of_rule(text: str) -> TimeZone | None:
 
 
 def _rule_after(history: "ZoneHistory") -> TimeZone:
-    if (rule := _of_rule(history.rule)) is None:
+    if (rule := _parse_rule(history.rule)) is None:
         raise ValueError(f"its rule {history.rule[:60]!a} is of an unknown form: give an offset")
     return rule
 
@@ -218,18 +218,18 @@ def _with_transitions(name: str, transitions: str) -> TimeZone:
 
 
 @lru_cache(maxsize=NAMES_CACHED_MAX)
-def _resolved(name: str) -> TimeZone:
+def _from_database(name: str) -> TimeZone:
     from .zone_histories import read_history
 
     if (history := read_history(name)) is None:
         raise ValueError(_FORMS)
     rule = _rule_after(history)
     if history.moments_s:
-        history = _shortest(history, rule)
+        history = _trimmed(history, rule)
     return TimeZone.parse(f"{name}~{history.encode()}") if history.moments_s else rule
 
 
-def _shortest(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
+def _trimmed(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
     """Trims a history to be the same whether or not the zone's file lists the changes of its rule until 2037.
 
     It ends with the first few of these changes, so that the rule is never asked about the time at which it began.

@@ -86,8 +86,8 @@ def read_history(name: str) -> ZoneHistory | None:
     """Reads the file that `zoneinfo` would, which keeps the transitions to itself. Raises ValueError."""
     packaged = [files("tzdata") / "zoneinfo"] if find_spec("tzdata") else []
     try:
-        for folder in (*map(Path, zoneinfo.TZPATH), *packaged):
-            if (file := folder.joinpath(name)).is_file():
+        for directory in (*map(Path, zoneinfo.TZPATH), *packaged):
+            if (file := directory.joinpath(name)).is_file():
                 return _history_in(file.read_bytes())
     except (OSError, IndexError, struct.error) as error:
         raise ValueError("its file in the database of zones can't be read") from error

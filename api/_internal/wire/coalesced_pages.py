@@ -20,8 +20,8 @@ from .merge import VALUE_END
 from .positions import criteria_checksum
 from .stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, TTL_BYTES
 
-MEMBERS_MAX = 32
-KEY_MEMBERS_MAX = 60
+LOOKUPS_MAX = 32
+KEY_LOOKUPS_MAX = 60
 """The lookups per request: in general, and for `equals` without records. `FEW_MATCHES` for each fit one page."""
 
 FEW_MATCHES = 16
@@ -54,10 +54,10 @@ class CoalescedLookup:
         self.field = equality.field if equality else ""
 
     @property
-    def members_max(self) -> int:
+    def lookups_max(self) -> int:
         """How many lookups of this shape may share a request. Each request costs every leader, so more are cheaper."""
         wants_only_keys = not self.field and not self.request.with_records and self.request.HasField("equals")
-        return KEY_MEMBERS_MAX if wants_only_keys else MEMBERS_MAX
+        return KEY_LOOKUPS_MAX if wants_only_keys else LOOKUPS_MAX
 
     def has_only_coalesced_fields(self) -> bool:
         """Whether the request's options allow coalescing. The result is the same for all lookups of a shape."""
@@ -70,7 +70,7 @@ def member_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None
     if isinstance(request, queries_pb2.QueryRequest):
-        return _member_with_filter(request, scope)
+        return _filter_lookup_of(request, scope)
     if not isinstance(request, kv_pb2.GetByIndexRequest):
         return None
     holder: Any = request
@@ -84,19 +84,20 @@ def member_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
         return None
     # A node refuses a type that the field never has, but only if all values of the request are such.
     tag = value[:1] if value >= TYPED_START else b""
-    return CoalescedLookup(request=request, shape=(scope, _without(request, holder, name), tag), value=value)
+    return CoalescedLookup(request=request, shape=(scope, _serialized_without(request, holder, name), tag), value=value)
 
 
-def _member_with_filter(request: queries_pb2.QueryRequest, scope: Hashable) -> CoalescedLookup | None:
+def _filter_lookup_of(request: queries_pb2.QueryRequest, scope: Hashable) -> CoalescedLookup | None:
     if (equality := equality_in(request.criteria.filter)) is None:
         return None
     sort_id, request.sort_id = request.sort_id, b""
-    shape = scope, _without(request, request.criteria, "filter"), equality.field, type(equality.value)
+    shape = scope, _serialized_without(request, request.criteria, "filter"), equality.field, type(equality.value)
     request.sort_id = sort_id
     return CoalescedLookup(request=request, shape=shape, value=equality.value, equality=equality)
 
 
-def _without(request: Any, holder: Any, name: str) -> Hashable:
+def _serialized_without(request: Any, holder: Any, name: str) -> Hashable:
+    """Serializes a request with the field `name` of `holder`, a message within it, left empty."""
     value = getattr(holder, name)
     setattr(holder, name, value[:0])
     try:
@@ -106,8 +107,9 @@ def _without(request: Any, holder: Any, name: str) -> Hashable:
         setattr(holder, name, value)
 
 
-def coalesced_request(members: Sequence[CoalescedLookup], items_max: int) -> Any:
-    first, values = members[0], {each.value: each.equality for each in members}
+def coalesced_request(lookups: Sequence[CoalescedLookup], items_max: int) -> Any:
+    """A copy of the first lookup's request that matches the value of any of the lookups."""
+    first, values = lookups[0], {each.value: each.equality for each in lookups}
     request = type(first.request)()
     request.CopyFrom(first.request)
     if isinstance(request, queries_pb2.QueryRequest):
@@ -126,67 +128,69 @@ def coalesced_request(members: Sequence[CoalescedLookup], items_max: int) -> Any
     return request
 
 
-def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
+def is_small(response: Any, items: Sequence[Any], lookup_count: int = 1) -> bool:
     """Whether a response is complete, small and cheap, and comes from a node that offers coalescing.
 
     If the nodes examined more records than they returned, that count could not be divided among the lookups.
     """
     if not response.join_offer or response.next_page_token or response.examined > len(items):
         return False
-    if len(items) > FEW_MATCHES * members:
+    if len(items) > FEW_MATCHES * lookup_count:
         return False
-    return sum([len(each[1]) if type(each) is tuple else each.ByteSize() for each in items]) <= FEW_BYTES * members
+    size = sum([len(each[1]) if type(each) is tuple else each.ByteSize() for each in items])
+    return size <= FEW_BYTES * lookup_count
 
 
-def divide(members: Sequence[CoalescedLookup], response: Any, items: Sequence[Any]) -> bool:
+def divide(lookups: Sequence[CoalescedLookup], response: Any, items: Sequence[Any]) -> bool:
     """Gives each lookup the `answer` that it would have got alone. Returns whether all have got one."""
-    if not is_small(response, items, len(members) + 1):
+    if not is_small(response, items, len(lookups) + 1):
         return False
-    first = members[0]
-    by_value: dict[object, list[Any]] = {each.value: [] for each in members}
+    first = lookups[0]
+    items_by_value: dict[object, list[Any]] = {each.value: [] for each in lookups}
     values = _field_values(first, items) if first.field else _index_values(items, response.is_compound)
     inferred = None
     for value, item in zip(values, items, strict=True):
-        if value in by_value:
-            by_value[value].append(item)
+        if value in items_by_value:
+            items_by_value[value].append(item)
             continue
-        inferred = inferred or _by_inferred_value(members)
+        inferred = inferred or _by_inferred_value(lookups)
         if value not in inferred:  # such as an array, whose record is there once for any number of lookups
             return False
         for text in inferred[value]:
-            by_value[text].append(item)
+            items_by_value[text].append(item)
     response.ClearField("stored")
     response.ClearField("records" if first.field else "matches")
     limit = first.request.limit or FEW_MATCHES
-    fitting = [each for each in members if len(by_value[each.value]) <= limit]
-    for member in fitting:
-        own = type(response)()
-        own.CopyFrom(response)
+    fitting = [each for each in lookups if len(items_by_value[each.value]) <= limit]
+    for lookup in fitting:
+        page = type(response)()
+        page.CopyFrom(response)
         if response.examined:  # it is hidden from a user who may not read all keys
-            own.examined = len(by_value[member.value])
-        if member.equality and own.first_page_token:
-            checksum = criteria_checksum(member.request, member.equality.text, (), descending=False)
-            own.first_page_token = page_token.encode(response.join_offer, checksum)
-        member.answer = own, by_value[member.value]
-    return len(fitting) == len(members)
+            page.examined = len(items_by_value[lookup.value])
+        if lookup.equality and page.first_page_token:
+            checksum = criteria_checksum(lookup.request, lookup.equality.text, (), descending=False)
+            page.first_page_token = page_token.encode(response.join_offer, checksum)
+        lookup.answer = page, items_by_value[lookup.value]
+    return len(fitting) == len(lookups)
 
 
-def _by_inferred_value(members: Sequence[CoalescedLookup]) -> dict[object, set[bytes]]:
+def _by_inferred_value(lookups: Sequence[CoalescedLookup]) -> dict[object, set[bytes]]:
     """Maps each number or boolean to the looked-up strings that match it. "5" and "5.0" both match 5."""
     texts: dict[object, set[bytes]] = {}
-    if members[0].field or not members[0].request.infer_types:
+    if lookups[0].field or not lookups[0].request.infer_types:
         return texts
     # An application that only calls `find` starts faster without this.
     from ..documents.json_forms import inferred_value
 
-    for member in members:
-        assert isinstance(member.value, bytes), "only a filter has other values"
-        if value := inferred_value(member.value):
-            texts.setdefault(value, set()).add(member.value)
+    for lookup in lookups:
+        assert isinstance(lookup.value, bytes), "only a filter has other values"
+        if value := inferred_value(lookup.value):
+            texts.setdefault(value, set()).add(lookup.value)
     return texts
 
 
 def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
+    """The index value of each match, or its first field in a compound index."""
     values = [
         each[0].partition(VALUE_END)[0].replace(ESCAPED_ZERO, b"\x00") if type(each) is tuple else each.index_value
         for each in items
@@ -197,22 +201,22 @@ def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
         return [None] * len(values)
 
 
-def _field_values(member: CoalescedLookup, items: Sequence[Any]) -> list[Any]:
+def _field_values(lookup: CoalescedLookup, items: Sequence[Any]) -> list[Any]:
     """Each record's field, converted as the nodes compared it. None for another type, or a large or lax record."""
     # An application that only calls `find` starts faster without these.
     from ..filters.conditions import Compare
     from ..filters.parsing import parse_filter
     from ..values.comparisons import reading_of
 
-    equality = parse_filter(member.request.criteria.filter)
+    equality = parse_filter(lookup.request.criteria.filter)
     assert isinstance(equality.root, Compare)
     read = equality.reader.read_at_once
     convert = reading_of(equality.root.operand)
-    texts = [_value_in(each[1]) if type(each) is tuple else each.value for each in items]
-    return [convert((read(text) or {}).get(member.field)) for text in texts]
+    texts = [_value_in_row(each[1]) if type(each) is tuple else each.value for each in items]
+    return [convert((read(text) or {}).get(lookup.field)) for text in texts]
 
 
-def _value_in(row: bytes) -> bytes:
+def _value_in_row(row: bytes) -> bytes:
     if len(row) < HEAD_BYTES:
         return b""
     kind, _, _, size = HEAD.unpack_from(row)

@@ -18,7 +18,7 @@ from .coalesced_pages import CoalescedLookup, divide, is_small
 COLLECTING_S_MAX = 0.02
 """While a request of its shape is in flight, a group collects lookups for at most this long."""
 
-IN_FLIGHT_ENOUGH = 2
+CROWDED_REQUESTS_MIN = 2
 CROWDED_COLLECTING_S_MAX = 0.25
 """With this many requests in flight, a group collects until one ends, for at most this long. Otherwise slow responses
 would leave the callers in many small groups, which cost each leader as much as large ones, and slow it further."""
@@ -33,8 +33,8 @@ PATIENCE_SHARE = 0.6
 PATIENCE_S_MAX = 10.0
 """After this share of its timeout a lookup is sent alone: the first caller may hang, or have a later deadline."""
 
-ANSWERS_AFTER_LARGE = 16
-ANSWERS_AFTER_WASTE = 256
+SUSPENSION_AFTER_LARGE = 16
+SUSPENSION_AFTER_WASTE = 256
 """The small responses that resume coalescing after a large one, and after a coalesced request that was wasted."""
 
 SHAPES_MAX = 512
@@ -47,31 +47,31 @@ class CoalescingState:
     def __init__(self) -> None:
         self.owes = 0
         self.collecting: LookupGroup | None = None
-        self.sent: set[LookupGroup] = set()
+        self.in_flight: set[LookupGroup] = set()
         self.was_coalesced = False
 
     @property
     def is_busy(self) -> bool:
         """Whether more lookups are likely to come. If not, a request is sent without any delay."""
-        return self.was_coalesced or bool(self.sent) or self.collecting is not None
+        return self.was_coalesced or bool(self.in_flight) or self.collecting is not None
 
     def patience_s(self, timeout_s: float) -> float:
         return min(PATIENCE_S_MAX, PATIENCE_SHARE * timeout_s)
 
     def new_party(self, first: CoalescedLookup, timeout_s: float) -> "LookupGroup":
-        self.collecting = party = LookupGroup(shape=self, first=first, timeout_s=timeout_s)
-        return party
+        self.collecting = group = LookupGroup(state=self, first=first, timeout_s=timeout_s)
+        return group
 
-    def try_join(self, member: CoalescedLookup, timeout_s: float) -> bool:
+    def try_join(self, lookup: CoalescedLookup, timeout_s: float) -> bool:
         """Adds a lookup to the collecting group, if any. If this returns True, it is woken when that group ends."""
-        if (party := self.collecting) is None:
+        if (group := self.collecting) is None:
             return False
-        party.members.append(member)
-        is_hurried = party.collecting_s() > max(COLLECTING_S_MAX, HURRIED_SHARE * timeout_s)
-        if is_hurried or len(party.members) >= party.members_max:
+        group.lookups.append(lookup)
+        is_hurried = group.collecting_s() > max(COLLECTING_S_MAX, HURRIED_SHARE * timeout_s)
+        if is_hurried or len(group.lookups) >= group.lookups_max:
             self.collecting = None
-            party.wake_first()
-        return not party.is_closed
+            group.wake_first()
+        return not group.is_closed
 
 
 class LookupGroup:
@@ -79,69 +79,74 @@ class LookupGroup:
 
     is_closed = False
 
-    def __init__(self, *, shape: CoalescingState, first: CoalescedLookup, timeout_s: float) -> None:
-        self.members = [first]
-        self.members_max = first.members_max
+    def __init__(self, *, state: CoalescingState, first: CoalescedLookup, timeout_s: float) -> None:
+        self.lookups = [first]
+        self.lookups_max = first.lookups_max
         self._timeout_s = timeout_s
-        self._shape = shape
-        self._asking: Sequence[CoalescedLookup] = ()
+        self._state = state
+        self._included: Sequence[CoalescedLookup] = ()
 
     @property
     def should_collect(self) -> bool:
         """Whether the first lookup should wait for others, until it is woken or `collecting_s` has passed."""
-        return bool(self._shape.sent) and self._shape.collecting is self
+        return bool(self._state.in_flight) and self._state.collecting is self
 
     def collecting_s(self) -> float:
         """How long to collect. It grows with the backlog, or groups would pile up until the window refuses them."""
-        backlog = min(len(self._shape.sent) - IN_FLIGHT_ENOUGH + 1, BACKLOG_MAX)
+        backlog = min(len(self._state.in_flight) - CROWDED_REQUESTS_MIN + 1, BACKLOG_MAX)
         seconds = max(COLLECTING_S_MAX, backlog * CROWDED_COLLECTING_S_MAX)
         return min(seconds, self._timeout_s / 10)
 
     def wake_first(self) -> None:
-        if (wake := self.members[0].wake) is not None:
+        if (wake := self.lookups[0].wake) is not None:
             wake()
 
     def close(self) -> Sequence[CoalescedLookup]:
         """Stops collecting, and returns the lookups for which to send the request."""
-        shape = self._shape
+        state = self._state
         self.is_closed = True
-        if shape.collecting is self:
-            shape.collecting = None
-        self._asking = self.members[: self.members_max]
-        shape.was_coalesced = len(self._asking) > 1
-        shape.sent.add(self)
-        return self._asking
+        if state.collecting is self:
+            state.collecting = None
+        self._included = self.lookups[: self.lookups_max]
+        state.was_coalesced = len(self._included) > 1
+        state.in_flight.add(self)
+        return self._included
 
     def accept(self, response: Any, items: Sequence[Any]) -> None:
-        if not divide(self._asking, response, items):
-            self._shape.owes = ANSWERS_AFTER_WASTE
+        """Divides the response among the lookups. If any is left without an answer, coalescing is suspended."""
+        if not divide(self._included, response, items):
+            self._state.owes = SUSPENSION_AFTER_WASTE
 
     def fail(self, error: RingholdError) -> None:
         """Handles a failed request. Each lookup is then sent alone, unless that would add to an overload."""
         if type(error) is Overloaded:
-            for member in self._asking:
-                member.refusal = Overloaded(error.reason, error.message, error.details)
+            for lookup in self._included:
+                lookup.refusal = Overloaded(error.reason, error.message, error.details)
         else:
-            self._shape.owes = ANSWERS_AFTER_WASTE
+            self._state.owes = SUSPENSION_AFTER_WASTE
 
     def end(self) -> None:
+        """Wakes the other lookups, and the next group of this shape."""
         if not self.is_closed:
             self.close()
-        self._shape.sent.discard(self)
-        for member in self.members[1:]:
-            assert member.wake is not None, "a member that joins waits"
-            member.wake()
-        if (following := self._shape.collecting) is not None:
-            following.wake_first()
+        self._state.in_flight.discard(self)
+        for lookup in self.lookups[1:]:
+            assert lookup.wake is not None, "every lookup but the first waits"
+            lookup.wake()
+        if (next_group := self._state.collecting) is not None:
+            next_group.wake_first()
 
 
 def observe(
-    shapes: dict[Hashable, CoalescingState], member: CoalescedLookup, response: Any, items: Sequence[Any]
+    shapes: dict[Hashable, CoalescingState], lookup: CoalescedLookup, response: Any, items: Sequence[Any]
 ) -> None:
     """Suspends, resumes or starts coalescing for a shape, given the response to a lookup that was sent alone."""
-    if (shape := shapes.get(member.shape)) is not None:
-        shape.owes = max(0, shape.owes - 1) if is_small(response, items) else max(shape.owes, ANSWERS_AFTER_LARGE)
-    elif is_small(response, items) and member.has_only_coalesced_fields():
+    if (state := shapes.get(lookup.shape)) is not None:
+        if is_small(response, items):
+            state.owes = max(0, state.owes - 1)
+        else:
+            state.owes = max(state.owes, SUSPENSION_AFTER_LARGE)
+    elif is_small(response, items) and lookup.has_only_coalesced_fields():
         if len(shapes) >= SHAPES_MAX:
             shapes.clear()
-        shapes[member.shape] = CoalescingState()
+        shapes[lookup.shape] = CoalescingState()

@@ -78,7 +78,7 @@ def test_what_travels_needs_no_database(monkeypatch):
     """The transitions of Gaza are longer than a field or the filter of an index may otherwise be."""
     definition = IndexDefinition.parse("i", b"", ["at:datetime:zone=Asia/Gaza"], filter_text=on_day("Asia/Gaza"))
     group = Field.parse("at:day:zone=Asia/Gaza")
-    monkeypatch.setattr(time_zones, "_resolved", pytest.fail)
+    monkeypatch.setattr(time_zones, "_from_database", pytest.fail)
     assert definition_of(entry_of(definition, 1)) == definition
     assert Field.parse(str(group)) == group
 
@@ -123,10 +123,10 @@ def test_files_with_and_without_the_changes_of_the_rule(monkeypatch):
             zone.history, moments_s=zone.history.moments_s[:listed], offsets_s=zone.history.offsets_s[: listed + 1]
         )
         monkeypatch.setattr(zone_histories, "read_history", {"Europe/London": history}.get)
-        assert time_zones._resolved.__wrapped__("Europe/London") == zone
+        assert time_zones._from_database.__wrapped__("Europe/London") == zone
 
 
 def test_a_system_without_zone_files_uses_the_required_package(monkeypatch):
     zone = TimeZone.parse("Europe/London")
     monkeypatch.setattr(zoneinfo, "TZPATH", ())
-    assert time_zones._resolved.__wrapped__("Europe/London") == zone
+    assert time_zones._from_database.__wrapped__("Europe/London") == zone

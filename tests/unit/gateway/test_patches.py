@@ -343,9 +343,9 @@ async def test_many_zones_are_refused_before_their_files_are_read(key) -> None:
     edits = [{"kind": "EDIT_KIND_MAXIMUM", "path": "a", "operand": each.encode()} for each in operands]
     when = [{"key": b"k", "relation": {"field": "a", "operator": "OPERATOR_LESS", "operand": it}} for it in operands]
     async with small_cluster() as cluster:
-        before = time_zones._resolved.cache_info()
+        before = time_zones._from_database.cache_info()
         with pytest.raises(InvalidRequest, match="at most 8 zones"):
             await mutate(cluster, patch(b"k", edits={"fields": edits}))
         with pytest.raises(InvalidRequest, match="at most 8 zones"):
             await cluster.nodes["a"].gateway.transact(kv_pb2.TransactRequest(when=when), cluster.deadline)
-        assert time_zones._resolved.cache_info() == before
+        assert time_zones._from_database.cache_info() == before
