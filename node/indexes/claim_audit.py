@@ -164,7 +164,7 @@ class ClaimAudit:
         for stored_key in duplicates:
             with suppress(ValueError):  # no index has such an entry
                 group, name, _, _ = split_index_key(stored_key)
-                self._watch(IndexPart(group, name), stored_key)
+                self._track_duplicate(IndexPart(group, name), stored_key)
 
     async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep, None]:
         """Compare the unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
@@ -180,7 +180,7 @@ class ClaimAudit:
                 async for step in steps:
                     if is_first and (duplicate := first_duplicate(step)):
                         is_first = False
-                        self._watch(part, duplicate)
+                        self._track_duplicate(part, duplicate)
                     yield step
                     slice_.renew()
 
@@ -223,7 +223,7 @@ class ClaimAudit:
                 findings.append(ScrubFinding(DamagedPart.CLAIM, description, stored_key))
         return findings
 
-    def _watch(self, part: IndexPart, duplicate: bytes) -> None:
+    def _track_duplicate(self, part: IndexPart, duplicate: bytes) -> None:
         self._first_duplicates[part] = duplicate
         if not self._is_rechecking:
             self._is_rechecking = True

@@ -82,7 +82,7 @@ def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules
     has_rules = sent.rules in (0, existing.rules, min(existing.rules, rules_max))
     if existing.has_signed_name_among(sent.fields):
         rules_max = POSITION_RULES
-    return _compared(parse_requested(sent, rules_max)) == _compared(existing) and has_rules
+    return _comparison_key(parse_requested(sent, rules_max)) == _comparison_key(existing) and has_rules
 
 
 def asks_for_successor(
@@ -90,9 +90,11 @@ def asks_for_successor(
 ) -> bool:
     """Whether a request repeats a successor's definition, including its zones' transitions, which a rebuild renews."""
     wanted = parse_requested(sent, rules_max)
-    return _compared(wanted) == _compared(successor) and not have_other_transitions(wanted.texts, successor.texts)
+    return _comparison_key(wanted) == _comparison_key(successor) and not have_other_transitions(
+        wanted.texts, successor.texts
+    )
 
 
-def _compared(definition: IndexDefinition) -> tuple[object, ...]:
+def _comparison_key(definition: IndexDefinition) -> tuple[object, ...]:
     texts = definition.filter_text, *map(str, definition.fields)
     return definition.prefix, definition.unique, definition.descending, *map(by_name, texts)

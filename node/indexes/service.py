@@ -283,12 +283,12 @@ class IndexService:
         level = self._context.topology_store.topology.feature_level
         response = pb2.ListDefinitionsResponse(latest_rules=latest_rules_at(level))
         slice_ = Slice()
-        for name, its in sorted(entries_by_name(listed).items()):
+        for name, of_name in sorted(entries_by_name(listed).items()):
             if slice_.spend(PART_WORK * max(1, len(copies))):
                 await slice_.pause()
-            entry = current_entry(its, name)
-            if entry is not None and (user is None or any(may_see(user, each) for each in its.entries)):
-                described = describe_with_successor(entry, its, copies, user, silent)
+            entry = current_entry(of_name, name)
+            if entry is not None and (user is None or any(may_see(user, each) for each in of_name.entries)):
+                described = describe_with_successor(entry, of_name, copies, user, silent)
                 if level >= FAILED_INDEXES_LEVEL and not silent:
                     defer_failure(described, copies)
                 if entry.filter and not request.reads_filters:

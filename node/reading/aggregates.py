@@ -218,7 +218,7 @@ class AggregatePage:
         except Damaged as problem:
             raise RowsDamaged(group, f"a row that a query met is damaged: {problem}") from problem
         yield RECORD_WORK * len(rows) + sum(map(len, payloads)) // COPIES_PER_PARSE
-        chosen = self._chosen(group, rows, payloads)
+        chosen = self._live_and_tagged(group, rows, payloads)
         if chosen is not None:
             rows = list(compress(rows, chosen))
             values = list(compress(values, chosen))
@@ -232,7 +232,7 @@ class AggregatePage:
             raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": key.hex()})
         yield from self._accumulation.add(values, lambda position: rows[position][0][PREFIX_BYTES:])
 
-    def _chosen(self, group: int, rows: Sequence[Row], payloads: Sequence[bytes]) -> list[bool] | None:
+    def _live_and_tagged(self, group: int, rows: Sequence[Row], payloads: Sequence[bytes]) -> list[bool] | None:
         """Whether each record is live, and has the hash tag. None if all are known to."""
         time = self._times.get(group)
         tag = self._aggregate.hash_tag

@@ -315,39 +315,39 @@ def _scan_matches(
     """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
     precedes, first, last = (gt, max, min) if spec.source.descending else (lt, min, max)
     ranges = dict(zip(groups, spec.source.stored_ranges(groups), strict=True))
-    fronts = yield from _first_keys(view, ranges, spec)
+    next_keys = yield from _first_keys(view, ranges, spec)
     """The next key of each group that may have more of the page's matches."""
     found: list[Match] = []
     size = 0
     page_end = b""
     """The last of `found`, once they fill the page."""
     passed: dict[int, bytes] = {}
-    while fronts:
-        group = first(fronts, key=fronts.__getitem__)
-        front = fronts.pop(group)
-        if page_end and precedes(page_end, front):
+    while next_keys:
+        group = first(next_keys, key=next_keys.__getitem__)
+        next_key = next_keys.pop(group)
+        if page_end and precedes(page_end, next_key):
             break
-        chunk = _chunk_rows(examination, spec, len(found), len(fronts) + 1)
-        rest = _between(ranges[group], group, front, page_end, spec)
+        chunk = _chunk_rows(examination, spec, len(found), len(next_keys) + 1)
+        rest = _between(ranges[group], group, next_key, page_end, spec)
         rows = view.scan(*rest, limit=chunk + 1, reverse=spec.source.descending, bytes_max=HELD_BYTES_MAX)
         candidates: list[Candidate] = [(key[PREFIX_BYTES:], group, stored) for key, stored in rows[:chunk]]
         tested, matches = yield from examination.test(candidates)
         passed[group] = candidates[tested - 1][0]
         if tested < len(rows):
-            fronts[group] = rows[tested][0][PREFIX_BYTES:]
+            next_keys[group] = rows[tested][0][PREFIX_BYTES:]
         elif sum([len(stored) for _, stored in rows]) >= HELD_BYTES_MAX:
             after = (rest[0], rows[-1][0]) if spec.source.descending else (rows[-1][0] + b"\x00", rest[1])
-            fronts |= yield from _first_keys(view, {group: after}, spec)
+            next_keys |= yield from _first_keys(view, {group: after}, spec)
         found += matches
         size += response_bytes(matches)
         if matches and (len(found) >= spec.limits.matches_max or size > spec.limits.bytes_max or page_end):
             found.sort(key=_pair_of, reverse=spec.source.descending)
             found = truncate_to_bytes(found[: spec.limits.matches_max], spec.limits.bytes_max)
             page_end = found[-1][0]
-        if fronts and (examination.examined >= spec.limits.examined_max or not examination.has_work_left()):
-            untested = first(fronts.values())
+        if next_keys and (examination.examined >= spec.limits.examined_max or not examination.has_work_left()):
+            untested = first(next_keys.values())
             if not page_end or precedes(untested, page_end):
-                until = last(key for key in (front, *passed.values()) if precedes(key, untested))
+                until = last(key for key in (next_key, *passed.values()) if precedes(key, untested))
                 found = sorted((each for each in found if not precedes(until, each[0])), reverse=spec.source.descending)
                 return NodeMatches(found, has_more=False, read_until=until)
     found.sort(key=_pair_of, reverse=spec.source.descending)
@@ -362,22 +362,22 @@ def _chunk_rows(examination: Examination, spec: QuerySpec, found: int, groups: i
     return min(max(CHUNK_ROWS_MIN, examination.expected(found) // groups), CHUNK_ROWS_MAX, allowed)
 
 
-def _between(whole: KeyRange, group: int, front: bytes, page_end: bytes, spec: QuerySpec) -> KeyRange:
-    """The stored keys of a group from `front` on, in the order of the scan, and up to the page's end if it is known."""
+def _between(whole: KeyRange, group: int, next_key: bytes, page_end: bytes, spec: QuerySpec) -> KeyRange:
+    """The stored keys of a group from `next_key` on, in scan order, and up to the page's end if it is known."""
     if spec.source.descending:
-        return row_key(group, page_end) if page_end else whole[0], row_key(group, front) + b"\x00"
-    return row_key(group, front), row_key(group, page_end) + b"\x00" if page_end else whole[1]
+        return row_key(group, page_end) if page_end else whole[0], row_key(group, next_key) + b"\x00"
+    return row_key(group, next_key), row_key(group, page_end) + b"\x00" if page_end else whole[1]
 
 
 def _first_keys(view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec) -> Sliced[dict[int, bytes]]:
     """The first key in the range of each group that has one."""
     groups = list(ranges)
-    fronts: dict[int, bytes] = {}
+    next_keys: dict[int, bytes] = {}
     count = per_slice(SEEK_WORK)
     for start in range(0, len(groups), count):
         if start:
             yield count * SEEK_WORK
         some = groups[start : start + count]
         scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.source.descending)
-        fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})
-    return fronts
+        next_keys.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})
+    return next_keys

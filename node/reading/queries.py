@@ -162,7 +162,7 @@ class NodeCounts(NamedTuple):
 
 
 @dataclass(slots=True)
-class Spent:
+class PageEffort:
     """The expired records that a page has passed, and the bytes that it has tested, in all of its ranges."""
 
     expired: int = 0
@@ -192,7 +192,7 @@ def query_in_slices(
     ):
         return (yield from _first_records(view, groups[0], spec, times))
     found = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
-        view, groups, spec, times, Spent()
+        view, groups, spec, times, PageEffort()
     )
     if not found.pairs:
         return NodeMatches([], False, found.examined, found.read_until)
@@ -396,11 +396,11 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
 
 def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
     """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
-    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
+    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, PageEffort())
 
 
 def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each query
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
 ) -> Sliced[FoundPairs]:
     """Return the first `matches_max` + 1 pairs of all groups together, in order.
 
@@ -435,11 +435,11 @@ def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each q
                 tested = live = visible
                 if spec.test.where or group in times:
                     tested, live, size = yield from matching_entries(
-                        view, spec, times, group, visible, spent.tested_bytes
+                        view, spec, times, group, visible, effort.tested_bytes
                     )
-                    spent.tested_bytes += size
+                    effort.tested_bytes += size
                     if _has_expired_rows(group, times):
-                        spent.expired += len(tested) - len(live)
+                        effort.expired += len(tested) - len(live)
                 found += [(key[skip:], group) for key in live]
                 if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
                     last_keys[group] = tested[-1] if is_cut else scanned[-1]
@@ -453,12 +453,12 @@ def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each q
             if len(found) <= spec.limits.matches_max or _precedes(key[skip:], found[-1][0], spec)
         }
         if left and (
-            spent.is_enough()
+            effort.is_enough()
             or ((prefixes or spec.test.where or spec.test.hash_tag) and examined >= spec.limits.examined_max)
         ):
             until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
             return FoundPairs([each for each in found if not _precedes(until, each[0], spec)], examined, until)
-        if spec.test.where or spent.expired or hidden:
+        if spec.test.where or effort.expired or hidden:
             chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
         elif is_first_round and chunk >= LARGE_SHARE:  # the first round has nearly filled the page
             chunk //= 3
@@ -469,7 +469,7 @@ def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each q
 
 
 def _first_pairs_of_ranges(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
 ) -> Sliced[FoundPairs]:
     """Find the first pairs in one range after the other. The ranges share all limits of the page."""
     found: list[GroupPair] = []
@@ -485,7 +485,7 @@ def _first_pairs_of_ranges(
         rest = part.with_limits(
             matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
         )
-        some = yield from _first_pairs(view, groups, rest, times, spent)
+        some = yield from _first_pairs(view, groups, rest, times, effort)
         found += some.pairs
         examined += some.examined
         if some.read_until or len(found) > spec.limits.matches_max:
@@ -493,7 +493,7 @@ def _first_pairs_of_ranges(
         if (
             following
             and some.examined
-            and (spent.is_enough() or (skips_pairs and examined >= spec.limits.examined_max))
+            and (effort.is_enough() or (skips_pairs and examined >= spec.limits.examined_max))
         ):
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.source.descending else following).source.bounds.start

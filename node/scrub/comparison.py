@@ -38,7 +38,7 @@ RECHECK_S = 5.0
 REBUILD_REASON = "an operator rebuilds it, because it differs from others"
 
 
-class Round(NamedTuple):
+class RangeVerdict(NamedTuple):
     """The result of comparing one range. A range that is too large for one request counts as differing."""
 
     answered: frozenset[str]
@@ -108,11 +108,11 @@ class ReplicaComparison:
         await self.digests.wait_for(own, theirs.index)
         return theirs.digest == own.by_index[theirs.index], theirs
 
-    async def _compare(self, group: int, bounds: Bounds, peers: frozenset[str]) -> Round:
+    async def _compare(self, group: int, bounds: Bounds, peers: frozenset[str]) -> RangeVerdict:
         with self.digests.following(group) as own:
             await self.digests.read(own, bounds, is_requested=False)
             if own.bounds != bounds:
-                return Round(peers, peers, own.middle_key)
+                return RangeVerdict(peers, peers, own.middle_key)
             answered: set[str] = set()
             differing: dict[str, int] = {}
             minorities: set[str] = set()
@@ -128,9 +128,9 @@ class ReplicaComparison:
         votes_against = max(Counter(differing.values()).values(), default=0)
         if len(set(own.by_index.values())) > 1:  # a write between two replies makes equal peers look different
             votes_against = len(differing)
-        return Round(frozenset(answered), frozenset(differing), largest[1], votes_against, frozenset(minorities))
+        return RangeVerdict(frozenset(answered), frozenset(differing), largest[1], votes_against, frozenset(minorities))
 
-    async def _compare_with_all(self, group: int, bounds: Bounds, peers: frozenset[str]) -> Round:
+    async def _compare_with_all(self, group: int, bounds: Bounds, peers: frozenset[str]) -> RangeVerdict:
         compared = await self._compare(group, bounds, peers)
         if compared.answered != peers:
             raise NotCompared("another replica is unavailable")
@@ -159,7 +159,7 @@ class ReplicaComparison:
 
     async def _bisect(
         self, group: int, bounds: Bounds, peers: frozenset[str], wanted: frozenset[str], *, reverse: bool
-    ) -> tuple[bytes, Round] | None:
+    ) -> tuple[bytes, RangeVerdict] | None:
         """The first stored key at which any of `peers` and all of `wanted` differ, with its comparison."""
         ranges = [bounds]
         while ranges:
@@ -177,7 +177,7 @@ class ReplicaComparison:
             ranges += sorted((part for part in parts if part.start < part.end), reverse=not reverse)
         return None
 
-    def _suspects(self, group: int, compared: Round) -> tuple[tuple[str, ...], bool]:
+    def _suspects(self, group: int, compared: RangeVerdict) -> tuple[tuple[str, ...], bool]:
         """The `nodes` and `is_minority` of a difference in one record."""
         voters = len(self.peers(group)) + 1
         agreeing = (compared.answered - compared.differing) | {self._node_id}

@@ -98,15 +98,15 @@ _OUTCOME_HEAD = Struct(">BQ8sQ")
 
 def is_valid_content(content: bytes) -> bool:
     """Whether the index entries of a content can be read, and are all explicit."""
-    return content[:SIZE_BYTES] == NO_INDEXES or _has_only(content, 0)
+    return content[:SIZE_BYTES] == NO_INDEXES or _entries_have_mark(content, 0)
 
 
 def is_valid_derived(entries: bytes) -> bool:
     """Whether `encode_derived` can have written these bytes."""
-    return not entries or _has_only(_write_size(len(entries)) + entries, DERIVED)
+    return not entries or _entries_have_mark(_write_size(len(entries)) + entries, DERIVED)
 
 
-def _has_only(content: bytes, mark: int) -> bool:
+def _entries_have_mark(content: bytes, mark: int) -> bool:
     """Whether all entries are valid and have this mark. Every write needs it, so it avoids `split_indexes`."""
     start = SIZE_BYTES
     try:
@@ -465,7 +465,7 @@ def decode_outcome(encoded: bytes) -> Outcome:
                 results.append(_sized_result(effect, encoded[start:position]))
         else:
             value = encoded[position : position + NUMBER_BYTES]
-            results.append(_rare_result(effect, value, version))
+            results.append(_numbered_result(effect, value, version))
             version += effect & COUNTED != 0
             position += NUMBER_BYTES
     return Outcome(Verdict(verdict), log_time_ms, fingerprint, results, succeeded, details)
@@ -479,7 +479,7 @@ def _sized_result(effect: int, content: bytes) -> OperationResult:
     return OperationResult(0, False, refusal=effect, message=message.decode(errors="replace"), other_key=other_key)
 
 
-def _rare_result(effect: int, value: bytes, version: int) -> OperationResult:
+def _numbered_result(effect: int, value: bytes, version: int) -> OperationResult:
     """The result of an effect that is followed by a value. Raises ValueError if it can't be read."""
     if len(value) != NUMBER_BYTES:
         raise ValueError("an effect is incomplete")

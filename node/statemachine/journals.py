@@ -55,7 +55,7 @@ class Journals:
         size = len(key) + len(row)
         for journal in self._state.journals[:]:
             if is_kept(journal):
-                staged.changes[self._place(journal, start_of(journal.current) + key)] = row
+                staged.changes[self._stored_key(journal, start_of(journal.current) + key)] = row
                 journal.current_bytes += size
                 staged.cost.work += size + ROW_WORK
 
@@ -106,8 +106,8 @@ class Journals:
     def read_step(self, engine: Reader, journal: Journal, interval: int, after: bytes) -> ReadStep:
         """The first rows of an interval after a key. The engine must have all that was applied. Raises Damaged."""
         assert journal.first <= interval < journal.current, "the rows of this interval may still change"
-        prefix = self._place(journal, start_of(interval))
-        stop = self._place(journal, start_of(interval + 1))
+        prefix = self._stored_key(journal, start_of(interval))
+        stop = self._stored_key(journal, start_of(interval + 1))
         limit = instants.STEP_ROWS_MAX
         found = engine.scan(prefix + after + b"\x00", stop, limit=limit, bytes_max=instants.STEP_BYTES_MAX)
         keys = [place[len(prefix) :] for place, _ in found]
@@ -115,7 +115,7 @@ class Journals:
         next_after = keys[-1] if is_cut(found, limit, instants.STEP_BYTES_MAX) else b""
         return ReadStep(keys, rows, next_after, sum(map(len, keys)) + sum([len(stored) for _, stored in found]))
 
-    def _place(self, journal: Journal, interval_and_key: bytes) -> bytes:
+    def _stored_key(self, journal: Journal, interval_and_key: bytes) -> bytes:
         return preserved_key(self._group, JOURNAL_MARK | journal.marker, interval_and_key)
 
     def _witness(self, instant_id: bytes) -> None:
@@ -155,7 +155,7 @@ class Journals:
         if position is None:
             return
         journal = journals[position]
-        prefix = self._place(journal, b"")
+        prefix = self._stored_key(journal, b"")
         stop = prefix + start_of(journal.first)
         rest = sweep_rows(prefix + journal.swept_until, stop, SWEPT_ROWS_MAX, staged)
         journal.swept_until = (rest or stop).removeprefix(prefix)

@@ -138,7 +138,7 @@ def prepared_entries(writes: Sequence[Operation]) -> list[bytes] | None:
 
 
 @dataclass(slots=True)
-class Comparing:
+class RangeComparison:
     """The progress of one command's comparison. It changes nothing, so a replica that loses it starts again."""
 
     command: ParsedCommand
@@ -164,7 +164,7 @@ class RangeChecks:
         self._state = state
         self._parts = parts
         self._indexes = indexes
-        self._paused: Comparing | None = None
+        self._paused: RangeComparison | None = None
 
     def hold(self, command: ParsedCommand, staged: StagedBatch) -> bool | None:
         """Whether all ranges are as the queries have seen them. None after a pause. Raises Damaged."""
@@ -173,20 +173,20 @@ class RangeChecks:
             return True
         if self._state.postponed_records:  # the command has removed an expired record, whose entries are still there
             return None
-        comparing, self._paused = self._paused, None
-        if comparing is None or comparing.command is not command:
-            comparing = Comparing(command, staged)
-            comparing.steps = self._steps(tokens, comparing)
-        comparing.staged = staged
-        for may_hold in comparing.steps:
+        progress, self._paused = self._paused, None
+        if progress is None or progress.command is not command:
+            progress = RangeComparison(command, staged)
+            progress.steps = self._steps(tokens, progress)
+        progress.staged = staged
+        for may_hold in progress.steps:
             if not may_hold:
                 return False
             if staged.must_pause:
-                self._paused = comparing
+                self._paused = progress
                 return None
         return True
 
-    def _steps(self, tokens: Sequence[bytes], comparing: Comparing) -> Iterator[bool]:
+    def _steps(self, tokens: Sequence[bytes], progress: RangeComparison) -> Iterator[bool]:
         """Yields wherever it may pause: False if the comparison fails, after which it must not be continued."""
         for token in tokens:
             try:
@@ -194,11 +194,11 @@ class RangeChecks:
             except InvalidRequest:  # only a faulty node sends that (P11)
                 yield False
                 return
-            yield bool(read.hash_tag) and can_be_read(read, self._indexes, comparing.staged)
-            yield from self._check_prepared_writes(read, comparing)
+            yield bool(read.hash_tag) and can_be_read(read, self._indexes, progress.staged)
+            yield from self._check_prepared_writes(read, progress)
             digest = RangeDigest()
             for bounds in ranges_in(read):
-                yield from self._add_range(read, bounds, digest, comparing)
+                yield from self._add_range(read, bounds, digest, progress)
             yield digest.value() == read.digest
 
     def _unfinished_writers(self, key: bytes) -> list[bytes]:
@@ -209,13 +209,13 @@ class RangeChecks:
     def _may_change(self, examined_key: bytes) -> bool:
         return examined_key in self._parts.locks.holders and bool(self._unfinished_writers(examined_key))
 
-    def _check_prepared_writes(self, read: ReadRanges, comparing: Comparing) -> Iterator[bool]:
+    def _check_prepared_writes(self, read: ReadRanges, progress: RangeComparison) -> Iterator[bool]:
         """Fails if a prepared write may put a record into the ranges.
 
         The order of the locks differs between replicas, so the result must not depend on it.
         """
         holders, ranges = self._parts.locks.holders, ranges_in(read)
-        comparing.staged.cost.work += len(holders) * LOCK_WORK
+        progress.staged.cost.work += len(holders) * LOCK_WORK
         prefix, tag = read.prefix, read.hash_tag
         keys = [name for name in holders if isinstance(name, bytes) and is_in_scope(name, prefix, tag)]
         if keys and not read.index:
@@ -223,63 +223,63 @@ class RangeChecks:
             keys = [key for key in keys if lowest <= key and (not highest or key < highest)]
         for key in keys:
             for part_id in self._unfinished_writers(key):
-                if read.index and comparing.command.has_precise_conflicts:
-                    yield not self._may_enter(read.index, ranges, key, part_id, comparing)
+                if read.index and progress.command.has_precise_conflicts:
+                    yield not self._may_enter(read.index, ranges, key, part_id, progress)
                 else:
                     yield False
 
     def _may_enter(
-        self, index: str, ranges: Sequence[Bounds], key: bytes, part_id: bytes, comparing: Comparing
+        self, index: str, ranges: Sequence[Bounds], key: bytes, part_id: bytes, progress: RangeComparison
     ) -> bool:
         """Whether a part may give a record an entry in these ranges of an index."""
         if self._parts.prepared[part_id].catalog_stamp != self._state.catalog_stamp:
             return True  # its entries were derived for other indexes
-        entries = prepared_entries(self._writes_of(part_id, comparing).get(key, ()))
+        entries = prepared_entries(self._writes_of(part_id, progress).get(key, ()))
         if entries is None:
             return True
-        comparing.tested_entries += 1 + len(entries)
-        comparing.staged.cost.work += LOOKUP_WORK + len(entries) * (2 * ENTRY_WORK + len(key))
-        if comparing.tested_entries > PREPARED_ENTRIES_MAX:
+        progress.tested_entries += 1 + len(entries)
+        progress.staged.cost.work += LOOKUP_WORK + len(entries) * (2 * ENTRY_WORK + len(key))
+        if progress.tested_entries > PREPARED_ENTRIES_MAX:
             return True
         name = escape(index.encode())
         return any(is_in_ranges(each[len(name) :] + key, ranges) for each in entries if each.startswith(name))
 
-    def _writes_of(self, part_id: bytes, comparing: Comparing) -> dict[bytes, list[Operation]]:
-        if part_id not in comparing.prepared_writes:
-            operations = self._parts.command_of(self._parts.prepared[part_id], comparing.staged).operations
-            comparing.staged.cost.work += len(operations) * LOOKUP_WORK
-            comparing.prepared_writes[part_id] = writes_by_key(operations)
-        return comparing.prepared_writes[part_id]
+    def _writes_of(self, part_id: bytes, progress: RangeComparison) -> dict[bytes, list[Operation]]:
+        if part_id not in progress.prepared_writes:
+            operations = self._parts.command_of(self._parts.prepared[part_id], progress.staged).operations
+            progress.staged.cost.work += len(operations) * LOOKUP_WORK
+            progress.prepared_writes[part_id] = writes_by_key(operations)
+        return progress.prepared_writes[part_id]
 
-    def _add_range(self, read: ReadRanges, bounds: Bounds, digest: RangeDigest, comparing: Comparing) -> Iterator[bool]:
+    def _add_range(
+        self, read: ReadRanges, bounds: Bounds, digest: RangeDigest, progress: RangeComparison
+    ) -> Iterator[bool]:
         source, prefix, tag = Source(read.index, bounds), read.prefix, read.hash_tag
         ((start, end),) = source.stored_ranges([self._group])
         skip, now_ms = source.pair_offset(), self._state.log_time_ms
         time = ReadTime(expiry_time_ms(self._state, now_ms), now_ms, locked=self._parts.locks.holders)
-        comparing.passed += 1
-        comparing.staged.cost.work += LOOKUP_WORK
-        yield comparing.is_within_limits
-        while start < end and (
-            rows := comparing.staged.scan(start, end, limit=ROWS_PER_SCAN, bytes_max=BYTES_PER_SCAN)
-        ):
+        progress.passed += 1
+        progress.staged.cost.work += LOOKUP_WORK
+        yield progress.is_within_limits
+        while start < end and (rows := progress.staged.scan(start, end, limit=ROWS_PER_SCAN, bytes_max=BYTES_PER_SCAN)):
             for stored_key, stored in rows:
                 pair = stored_key[skip:]
                 key = pair.partition(END)[2] if source.index else pair
-                comparing.passed += 1
-                comparing.passed_bytes += len(stored)
-                comparing.staged.cost.work += PASSED_WORK + len(stored)
+                progress.passed += 1
+                progress.passed_bytes += len(stored)
+                progress.staged.cost.work += PASSED_WORK + len(stored)
                 if is_in_scope(key, prefix, tag):
-                    if comparing.command.has_precise_conflicts and self._may_change(key):
+                    if progress.command.has_precise_conflicts and self._may_change(key):
                         yield False
-                    row = verify_checksum(self._stored_row(key, comparing) if source.index else stored)
+                    row = verify_checksum(self._stored_row(key, progress) if source.index else stored)
                     if time.as_read(key, row) is not None:
                         digest.add(pair, row)
-                yield comparing.is_within_limits
+                yield progress.is_within_limits
             start = rows[-1][0] + b"\x00"
 
-    def _stored_row(self, key: bytes, comparing: Comparing) -> bytes:
-        if (stored := comparing.staged.get(row_key(self._group, key))) is None:
+    def _stored_row(self, key: bytes, progress: RangeComparison) -> bytes:
+        if (stored := progress.staged.get(row_key(self._group, key))) is None:
             raise Damaged("an index entry has no row")
-        comparing.passed_bytes += len(stored)
-        comparing.staged.cost.work += LOOKUP_WORK
+        progress.passed_bytes += len(stored)
+        progress.staged.cost.work += LOOKUP_WORK
         return stored

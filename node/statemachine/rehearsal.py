@@ -278,9 +278,9 @@ class PatchingRehearsal(Rehearsal):
         requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
             if kind & ~CONDITIONAL == COMPARE_FIELD:
-                computed = self._compared(requested, value)
+                computed = self._compare_field(requested, value)
             elif kind & ~CONDITIONAL == DELETE_FILTERED:
-                computed = self._filtered(requested, value)
+                computed = self._test_filter(requested, value)
             else:
                 computed = self._patched(operation, value)
             result = encode_result(row, VALUE, (yield from computed))
@@ -322,13 +322,13 @@ class PatchingRehearsal(Rehearsal):
             raise NoMatch
         return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
 
-    def _compared(self, requested: bytes, value: bytes) -> Sliced[bytes]:
+    def _compare_field(self, requested: bytes, value: bytes) -> Sliced[bytes]:
         """The content that says whether a COMPARE_FIELD holds. Raises TooMuchWork."""
         path, operator, operand = decode_relation(requested)
         field = yield from self._patcher.field_sliced(value, path)
         return NO_INDEXES + (HOLDS if field_relates(field, operator, operand) else FAILS)
 
-    def _filtered(self, requested: bytes, value: bytes) -> Sliced[bytes]:
+    def _test_filter(self, requested: bytes, value: bytes) -> Sliced[bytes]:
         """The content that says whether the filter of a DELETE_FILTERED matches. Raises TooMuchWork."""
         wanted, conditions = decode_filtered(requested)
         yield len(requested)

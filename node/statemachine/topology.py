@@ -103,8 +103,8 @@ class TopologyStateMachine:
         advance(self.state, index, entry)
         outcomes = [self._run(each, staged).encode() for each in commands]
         if self.topology is not before:
-            _count(self.state, self.topology)
-            staged.changes[_ROW_KEY] = _stored(self.topology, self.state)
+            _set_counters(self.state, self.topology)
+            staged.changes[_ROW_KEY] = _stored_row(self.topology, self.state)
         stage_state(self.state, SYSTEM_GROUP, staged)
         return outcomes
 
@@ -160,8 +160,8 @@ def stage_initial_system_group(topology: Topology, batch: WriteBatch) -> None:
     """Stage the system group before its first entry: its voters and the topology of epoch 1."""
     state = initial_state(topology.system_voters)
     state.revision = 1
-    _count(state, topology)
-    batch.put(_ROW_KEY, _stored(topology, state))
+    _set_counters(state, topology)
+    batch.put(_ROW_KEY, _stored_row(topology, state))
     put_initial_replica(batch, SYSTEM_GROUP, state)
 
 
@@ -177,10 +177,10 @@ def load_topology(reader: Reader) -> Topology | None:
     return Topology.from_json(row.value)
 
 
-def _stored(topology: Topology, state: GroupState) -> bytes:
+def _stored_row(topology: Topology, state: GroupState) -> bytes:
     return add_checksum(StoredRecord(topology.to_json(), state.revision, create_version=1).encode())
 
 
-def _count(state: GroupState, topology: Topology) -> None:
+def _set_counters(state: GroupState, topology: Topology) -> None:
     state.keys = 1
     state.bytes = record_bytes(TOPOLOGY_KEY, encode_content(topology.to_json()))

@@ -23,7 +23,7 @@ _THREAD: int | None = getattr(resource, "RUSAGE_THREAD", None)
 
 
 @dataclass(slots=True, eq=False)
-class Job:
+class PrefetchJob:
     """One call of `warm`. `turns` counts how often it is in the queue or in a thread."""
 
     keys: deque[bytes]
@@ -42,10 +42,10 @@ class WarmingThreads:
     def __init__(self, read: Callable[[bytes], bytes | None]) -> None:
         self._read = read
         self._threads: list[threading.Thread] = []
-        self._turns: SimpleQueue[Job | None] = SimpleQueue()
+        self._turns: SimpleQueue[PrefetchJob | None] = SimpleQueue()
         self._lock = threading.Lock()  # for the fields of jobs, and `_ended`
-        self._waiting: set[Job] = set()
-        self._ended: list[Job] = []
+        self._waiting: set[PrefetchJob] = set()
+        self._ended: list[PrefetchJob] = []
         self._reads = 0
         self._watchdog: asyncio.TimerHandle | None = None
 
@@ -59,7 +59,7 @@ class WarmingThreads:
             self._threads[-1].start()
         if self._watchdog is None:
             self._watchdog = loop.call_later(STALL_S_MAX, self._check_progress, self._reads)
-        job = Job(deque(keys), further, bytes_max, loop.create_future())
+        job = PrefetchJob(deque(keys), further, bytes_max, loop.create_future())
         with self._lock:
             self._waiting.add(job)
             self._add_turns(job, len(keys))
@@ -77,7 +77,7 @@ class WarmingThreads:
         for thread in self._threads:
             thread.join()
 
-    def _add_turns(self, job: Job, wanted: int) -> None:
+    def _add_turns(self, job: PrefetchJob, wanted: int) -> None:
         for _ in range(min(wanted, THREADS - job.turns)):
             job.turns += 1
             self._turns.put(job)
@@ -99,7 +99,7 @@ class WarmingThreads:
             if must_wake:
                 self._wake(job.done.get_loop())
 
-    def _load(self, job: Job, key: bytes) -> tuple[int, Sequence[bytes]]:
+    def _load(self, job: PrefetchJob, key: bytes) -> tuple[int, Sequence[bytes]]:
         """The size of a row, and the keys that follow from it."""
         try:
             value = self._read(key)
@@ -107,7 +107,7 @@ class WarmingThreads:
             return 0, ()  # the failure is final, so the caller's own read raises it
         return len(value or b""), () if job.further is None else job.further(key, value)
 
-    def _note_end(self, job: Job) -> bool:
+    def _note_end(self, job: PrefetchJob) -> bool:
         """Queue an ended job. Returns whether it is the first since `_deliver`, and so must wake the event loop."""
         self._ended.append(job)
         return len(self._ended) == 1
@@ -131,7 +131,7 @@ class WarmingThreads:
             self._watchdog = asyncio.get_running_loop().call_later(STALL_S_MAX, self._check_progress, self._reads)
 
 
-def release(jobs: Sequence[Job]) -> None:
+def release(jobs: Sequence[PrefetchJob]) -> None:
     for job in jobs:
         if not job.done.done():
             job.done.set_result(None)

@@ -145,17 +145,17 @@ class Coordinator:
         except RingholdError as error:
             return [error] * len(needed)
         sets = sharing_sets(plans, self._topology().partitions)
-        results = await asyncio.gather(*(self._run_set([plans[at] for at in each], deadline) for each in sets))
+        results = await asyncio.gather(*(self._run_together([plans[at] for at in each], deadline) for each in sets))
         placed = dict(zip(chain(*sets), chain(*results), strict=True))
         return [placed[position] for position in range(len(plans))]
 
-    async def _run_set(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
+    async def _run_together(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
         """Run commands that share an attempt. Together they take one slot of `_large_commands`."""
         owner, clock = plans[0].command.owner, self._router.clock
         try:
             if len(plans) == 1:
                 return [await self._run_in_home(plans[0], deadline)]
-            await self._take_turn(owner, deadline)
+            await self._acquire_slot(owner, deadline)
         except RingholdError as error:
             return [error] * len(plans)
         # If one partition does not answer, the commands that don't need it must have time left to run alone.
@@ -196,7 +196,7 @@ class Coordinator:
             shared.stop_waiting_for(plan)
         await shared.ended.wait()
         plan.shared_until = -inf  # an attempt of its own loses its locks as early as any other
-        return (await self._run_set([plan], deadline))[0]
+        return (await self._run_together([plan], deadline))[0]
 
     def _id_for_claims(self) -> bytes:
         return b"claims/" + self._rng.randbytes(16)
@@ -217,7 +217,7 @@ class Coordinator:
             decided = await self._decide(plan, deadline)
             await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
             return decided.applied
-        await self._take_turn(plan.command.owner, deadline)
+        await self._acquire_slot(plan.command.owner, deadline)
         try:
             decided = await self._decide(plan, deadline)
             # The finishes are half of the work, so they belong to the turn.
@@ -226,7 +226,7 @@ class Coordinator:
             self._large_commands.release(plan.command.owner)
         return decided.applied
 
-    async def _take_turn(self, owner: bytes | None, deadline: float) -> None:
+    async def _acquire_slot(self, owner: bytes | None, deadline: float) -> None:
         """Acquire one of `_large_commands`. Raises Overloaded."""
         try:
             # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.

@@ -72,9 +72,9 @@ class Resolver:
         if group not in self._busy:
             due_ms = now_ms - DECISION_OVERDUE_MS * self._timeout_factor
             if decisions := [each for each in machine.parts.decisions.values() if each.log_time_ms <= due_ms]:
-                self._spawn(group, self._complete_decisions(group, self._some_of(decisions)))
+                self._spawn(group, self._complete_decisions(group, self._decisions_for_round(decisions)))
 
-    def _some_of(self, decisions: Sequence[Decision]) -> list[Decision]:
+    def _decisions_for_round(self, decisions: Sequence[Decision]) -> list[Decision]:
         """The decisions for one round. Each round starts elsewhere: the first may wait for a partition that is down."""
         self._rounds += 1
         start, size = self._rounds * PARTS_PER_ROUND_MAX // 4 % len(decisions), 0

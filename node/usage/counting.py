@@ -46,7 +46,7 @@ class Count:
         self._router = router
         self._pages = pages
         self._levels = Levels(root=spec.root, separators=spec.separators, depth=spec.depth)
-        self._round: Round | None = None
+        self._round: PageRound | None = None
 
     @property
     def missing(self) -> Sequence[int]:
@@ -87,7 +87,7 @@ class Count:
             depth=spec.depth,
             prefix_bytes_max=PAGES_BYTES_MAX // len(spec.groups),
         )
-        self._round = Round(router=self._router, pages=self._pages, template=template, starts=starts)
+        self._round = PageRound(router=self._router, pages=self._pages, template=template, starts=starts)
         missing = list(starts)
         while missing:
             if not is_wanted():
@@ -103,7 +103,7 @@ class Count:
             self.records += records
 
 
-class Round(Question):
+class PageRound(Question):
     """Asks for one page of each group, from its key in `starts`. `failed` has the groups whose last attempt failed."""
 
     def __init__(

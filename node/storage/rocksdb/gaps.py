@@ -22,7 +22,7 @@ CHANGES_PER_SWEEP = 1_000_000
 
 
 @dataclass(slots=True)
-class Gap:
+class TombstoneGap:
     """A key range, from its start up to `end`, that has had no row at any sequence number from `since` on."""
 
     end: bytes
@@ -34,7 +34,7 @@ class Gaps:
     """The known gaps, by key prefix and start. Each lies within one prefix. Every write must pass `note_write`."""
 
     def __init__(self) -> None:
-        self.by_prefix: dict[bytes, dict[bytes, Gap]] = {}
+        self.by_prefix: dict[bytes, dict[bytes, TombstoneGap]] = {}
         self._scans = 0
         self._changes = 0
 
@@ -43,7 +43,7 @@ class Gaps:
         self._scans += 1
         return not self._scans % SCANS_PER_SEARCH
 
-    def find(self, start: bytes, sequence: int) -> Gap | None:
+    def find(self, start: bytes, sequence: int) -> TombstoneGap | None:
         """The gap that begins at `start`, if it holds for a view with this sequence number."""
         gaps = self.by_prefix.get(start[:PREFIX_BYTES])
         if gaps is None or (gap := gaps.get(start)) is None or gap.since > sequence:
@@ -57,7 +57,7 @@ class Gaps:
         if len(prefix) < PREFIX_BYTES:
             return
         gaps = self.by_prefix.setdefault(prefix, {})
-        gaps[start] = Gap(min(end, prefix_end(prefix) or end), sequence)
+        gaps[start] = TombstoneGap(min(end, prefix_end(prefix) or end), sequence)
         if len(gaps) > GAPS_PER_PREFIX_MAX:
             del gaps[next(iter(gaps))]
         if len(self.by_prefix) > PREFIXES_MAX:

@@ -31,7 +31,7 @@ FLUSH_POLL_S = 0.0002
 
 
 @dataclass(slots=True)
-class Pass:
+class CompactionPass:
     """A running pass: the garbage that it removes, the tables at its start, and the ranges left (None: open end)."""
 
     garbage_bytes: int
@@ -64,7 +64,7 @@ class Reclaimer:
         self._room = room
         self._write_lock = write_lock
         self._clock = clock
-        self._pass: Pass | None = None
+        self._pass: CompactionPass | None = None
         self._waiting_since = self._counting_since = self._clock.now()
 
     def is_due(self) -> bool:
@@ -82,11 +82,11 @@ class Reclaimer:
         stored_bytes = number_of(self._database, "live-sst-files-size")
         return garbage_bytes >= max(self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * stored_bytes)
 
-    def _new_pass(self, old_tables: frozenset[str]) -> Pass:
+    def _new_pass(self, old_tables: frozenset[str]) -> CompactionPass:
         garbage = self._garbage
         if self._is_worthwhile(garbage.bytes):
-            return Pass(garbage.bytes, garbage.short_lived_bytes, old_tables, [(b"", None)])
-        return Pass(0, garbage.short_lived_bytes, old_tables, list(SHORT_LIVED))
+            return CompactionPass(garbage.bytes, garbage.short_lived_bytes, old_tables, [(b"", None)])
+        return CompactionPass(0, garbage.short_lived_bytes, old_tables, list(SHORT_LIVED))
 
     def step(self) -> bool:
         """Compact the next tables of the pass. Blocks for seconds. Returns whether the next step can follow at once."""
@@ -96,16 +96,16 @@ class Reclaimer:
             return False
         if self._pass is None:
             self._pass = self._new_pass(frozenset(table["name"] for table in tables))
-        this = self._pass
-        start, end = this.ranges[0]
+        current = self._pass
+        start, end = current.ranges[0]
         ahead = [table for table in tables if table["level"] == LAST_LEVEL and table["end_key"] >= start]
         ahead = [table for table in ahead if end is None or table["start_key"] < end]
         ahead.sort(key=lambda table: table["end_key"])
         # An earlier step rewrites tables beyond its range if a table of a higher level spans them. Once is enough.
-        is_old = not ahead or ahead[0]["name"] in this.old_tables
+        is_old = not ahead or ahead[0]["name"] in current.old_tables
         count = 1
         while count < min(len(ahead), self._config.compaction_bytes // self._config.table_bytes):
-            if (ahead[count]["name"] in this.old_tables) != is_old:
+            if (ahead[count]["name"] in current.old_tables) != is_old:
                 break
             count += 1
         last = ahead[count - 1]["end_key"] if count < len(ahead) else None
@@ -118,13 +118,13 @@ class Reclaimer:
             self._waiting_since = self._clock.now()
             return False
         if last is not None:
-            this.ranges[0] = last + b"\x00", end
+            current.ranges[0] = last + b"\x00", end
             return True
-        del this.ranges[0]
-        if this.ranges:
+        del current.ranges[0]
+        if current.ranges:
             return True
         with self._write_lock:
-            self._garbage.subtract(this.garbage_bytes, this.short_lived_bytes)
+            self._garbage.subtract(current.garbage_bytes, current.short_lived_bytes)
         self._pass = None
         return False
 

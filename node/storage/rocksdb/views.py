@@ -36,7 +36,7 @@ and backward scans then walk over the tombstones at the start of their own range
 _first = itemgetter(0)
 
 
-class Values:
+class ScannedValues:
     """The values that a scan has read. For `bytes_max` see `Reader.scan`."""
 
     def __init__(self, bytes_max: int) -> None:
@@ -48,7 +48,7 @@ def scan_forward(database: Rdict, start: bytes, end: bytes, limit: int, bytes_ma
     """Scan the current state."""
     options = ReadOptions()
     options.set_iterate_upper_bound(end)  # RocksDB keeps only a pointer: `end` must outlive the iterator
-    values = Values(bytes_max)
+    values = ScannedValues(bytes_max)
     keys = _forward(database.iter(options), start, end, limit, values)
     return list(zip(keys, values.read, strict=True))
 
@@ -133,7 +133,7 @@ class RocksdbView:
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         cursor, _ = self._open_iterators()
-        values = Values(bytes_max)
+        values = ScannedValues(bytes_max)
         rest = self._behind_gaps(ranges := [(start, end)])
         with self._guard:
             if reverse:
@@ -194,7 +194,7 @@ class RocksdbView:
             raise ViewClosed("the view is closed")
         return self._iterators
 
-    def _backward(self, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
+    def _backward(self, start: bytes, end: bytes, limit: int, values: ScannedValues | None) -> list[bytes]:
         """Like `_forward`, from the end of the range.
 
         The impatient iterator gives up in a long run of tombstones, and does not tell where. The scan then looks for
@@ -221,7 +221,7 @@ def _view_options() -> ReadOptions:
     return options
 
 
-def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values) -> list[bytes]:
+def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: ScannedValues) -> list[bytes]:
     """Return the first keys of a range, and append their values to `values`.
 
     Row by row, because `items()` of rocksdict ends silently on an error, like a complete result.
@@ -261,7 +261,7 @@ def _keys_from(rows: RdictIter, first: bytes, end: bytes, limit: int) -> list[by
     return keys
 
 
-def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Values | None) -> list[bytes]:
+def _down_to(rows: RdictIter, start: bytes, end: bytes, limit: int, values: ScannedValues | None) -> list[bytes]:
     """Like `_forward`, from the end. Never steps past a row with the key `start`. The caller checks the status."""
     keys: list[bytes] = []
     if start >= end or limit <= 0:

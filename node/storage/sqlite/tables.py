@@ -110,7 +110,7 @@ def statements_of(batch: WriteBatch, large_ids: Iterator[int] | None) -> Iterato
     changes = batch.changes.items()
     for keys in _chunks([key for key, value in changes if value is None]):
         size = _size_for(len(keys))
-        yield _delete_of(size), _padded(keys, size)
+        yield _delete_sql(size), _padded(keys, size)
     puts: list[tuple[bytes, Any]] = [row for row in changes if row[1] is not None]
     if large_ids is not None:
         large = [(next(large_ids), key, value) for key, value in puts if len(value) > SMALL_VALUE_BYTES_MAX]
@@ -118,16 +118,16 @@ def statements_of(batch: WriteBatch, large_ids: Iterator[int] | None) -> Iterato
             puts = list((dict(puts) | {key: large_id for large_id, key, _ in large}).items())
         for rows in _chunks(large):
             size = _size_for(len(rows))
-            yield _put_large_of(size), _padded(list(chain.from_iterable(rows)), 3 * size)
+            yield _insert_large_sql(size), _padded(list(chain.from_iterable(rows)), 3 * size)
     for rows in _chunks(puts):
         size = _size_for(len(rows))
-        yield _put_of(size), _padded(list(chain.from_iterable(rows)), 2 * size)
+        yield _upsert_sql(size), _padded(list(chain.from_iterable(rows)), 2 * size)
 
 
 def select_many(keys: Sequence[bytes]) -> Statement:
     """A statement that returns one row, which starts with the values of the keys in their order."""
     size = _size_for(len(keys))
-    return _select_of(size), [*map(bytearray, keys), *[None] * (size - len(keys))]
+    return _select_sql(size), [*map(bytearray, keys), *[None] * (size - len(keys))]
 
 
 def select_keys(ranges: Sequence[KeyRange], limit: int, reverse: bool) -> Statement:
@@ -135,7 +135,7 @@ def select_keys(ranges: Sequence[KeyRange], limit: int, reverse: bool) -> Statem
     values: list[bytearray | int] = []
     for start, end in ranges:
         values += bytearray(start), bytearray(end), limit
-    return _keys_of(len(ranges), reverse), values
+    return _select_keys_sql(len(ranges), reverse), values
 
 
 def changed_pages(batch: WriteBatch) -> int:
@@ -156,7 +156,7 @@ def changed_pages(batch: WriteBatch) -> int:
 
 
 @cache
-def _put_of(size: int) -> str:
+def _upsert_sql(size: int) -> str:
     """An upsert, because REPLACE deletes and inserts, which changes 50 % more pages. NULL rows are padding."""
     rows = ",".join(["(?,?)"] * size)
     return (
@@ -166,18 +166,18 @@ def _put_of(size: int) -> str:
 
 
 @cache
-def _put_large_of(size: int) -> str:
+def _insert_large_sql(size: int) -> str:
     rows = ",".join(["(?,?,?)"] * size)
     return f"INSERT INTO large SELECT * FROM (VALUES {rows}) WHERE column1 IS NOT NULL"  # noqa: S608 - question marks only
 
 
 @cache
-def _delete_of(size: int) -> str:
+def _delete_sql(size: int) -> str:
     return f"DELETE FROM rows WHERE key IN ({','.join('?' * size)})"  # noqa: S608 - question marks only
 
 
 @cache
-def _select_of(size: int) -> str:
+def _select_sql(size: int) -> str:
     """A statement that reads `size` keys, in half the time of separate reads.
 
     Python decodes the names of columns each time, so they are short.
@@ -186,7 +186,7 @@ def _select_of(size: int) -> str:
 
 
 @cache
-def _keys_of(size: int, reverse: bool) -> str:
+def _select_keys_sql(size: int, reverse: bool) -> str:
     first = KEYS_DOWN if reverse else KEYS_UP
     return " UNION ALL ".join(f"SELECT {at}, key FROM ({first})" for at in range(size))  # noqa: S608 - constants only
 
