@@ -50,7 +50,7 @@ def too_costly(key: bytes | None = None) -> PatternTooCostly:
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """A regular expression as it was given. The other fields summarize its `Program`, of `size` instructions."""
+    """A regular expression as it was given. The other fields summarize its program, of `size` instructions."""
 
     text: str
     options: str

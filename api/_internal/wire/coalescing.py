@@ -42,7 +42,7 @@ SHAPES_MAX = 512
 
 
 class CoalescingState:
-    """Coalescing state for one request shape. Coalescing is suspended until `owes` more small responses arrive."""
+    """Coalescing state for one request shape. `owes` counts the small responses until it resumes."""
 
     def __init__(self) -> None:
         self.owes = 0
