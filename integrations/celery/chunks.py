@@ -39,11 +39,11 @@ class ChunksMissing(BackendError):  # type: ignore[misc]  # Celery has no types
 
 
 class Chunks:
-    """The chunks whose keys begin with `folder`."""
+    """The chunks whose keys begin with `prefix`."""
 
-    def __init__(self, client: Client, folder: bytes) -> None:
+    def __init__(self, client: Client, prefix: bytes) -> None:
         self._client = client
-        self._folder = folder
+        self._prefix = prefix
 
     def store(self, content: bytes, ttl: float | None, write: Callable[[bytes], Result]) -> Result:
         """Calls `write` with the content, or with a reference to it if the cluster refuses its size."""
@@ -58,7 +58,7 @@ class Chunks:
 
     def content_of(self, value: bytes) -> bytes | None:
         """What a stored value stands for. None if one of its chunks is gone."""
-        if not (keys := chunk_keys(self._folder, value)):
+        if not (keys := chunk_keys(self._prefix, value)):
             return value
         chunks = [chunk.value for chunk in self._client.get_many(keys) if chunk is not None]
         return b"".join(chunks) if len(chunks) == len(keys) else None
@@ -68,7 +68,7 @@ class Chunks:
         size = CHUNK_BYTES_MAX
         start = count = 0
         while start < len(content):
-            key = chunk_key(self._folder, name, count)
+            key = chunk_key(self._prefix, name, count)
             try:
                 self._client.set(key, content[start : start + size], ttl=chunk_ttl(ttl))
             except InvalidRequest as error:
@@ -87,8 +87,8 @@ class LargeRecord:
     def __init__(self, client: Client, key: bytes | str) -> None:
         self._client = client
         self._key = key.encode() if isinstance(key, str) else key
-        self._folder = self._key + b"/chunks/"
-        self._chunks = Chunks(client, self._folder)
+        self._prefix = self._key + b"/chunks/"
+        self._chunks = Chunks(client, self._prefix)
 
     def read(self) -> bytes | None:
         return self.content_of(self._client.get(self._key, default=None))
@@ -120,18 +120,18 @@ class LargeRecord:
 
     def _chunk_keys(self) -> list[bytes]:
         record = self._client.get(self._key, default=None)
-        return [] if record is None else chunk_keys(self._folder, record.value)
+        return [] if record is None else chunk_keys(self._prefix, record.value)
 
 
-def chunk_keys(folder: bytes, value: bytes) -> list[bytes]:
+def chunk_keys(prefix: bytes, value: bytes) -> list[bytes]:
     """The keys of the chunks that a stored value refers to."""
     if (reference := REFERENCE.fullmatch(value)) is None:
         return []
-    return [chunk_key(folder, reference[1], number) for number in range(int(reference[2]))]
+    return [chunk_key(prefix, reference[1], number) for number in range(int(reference[2]))]
 
 
-def chunk_key(folder: bytes, name: bytes, number: int) -> bytes:
-    return b"%s%s/%d" % (folder, name, number)
+def chunk_key(prefix: bytes, name: bytes, number: int) -> bytes:
+    return b"%s%s/%d" % (prefix, name, number)
 
 
 def chunk_ttl(ttl: float | None) -> float | None:

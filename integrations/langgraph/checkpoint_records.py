@@ -134,7 +134,7 @@ class CheckpointRecords:
     def newest_first(self, thread: str | None, namespace: str | None, before: str | None) -> Iterator[SavedCheckpoint]:
         """The checkpoints with ids below `before`, by descending id. `namespace` counts only with a `thread`."""
         if thread is None or namespace is None:
-            return joined(self._envelopes(self._keys_by_id(thread, before)))
+            return with_tasks(self._envelopes(self._keys_by_id(thread, before)))
         start = self._scope(thread, namespace)
         end = after_all(start) if before is None else start + before.encode()
         return grouped(self._find(thread, start, end, descending=True))
@@ -236,12 +236,12 @@ class CheckpointRecords:
     def _run_value(self, run: str) -> bytes:
         return f"{self._prefix}{{{key_part(run)}}}".encode()
 
-    def _folder(self, address: Address) -> str:
+    def _checkpoint_prefix(self, address: Address) -> str:
         return f"{self._scope(address.thread, address.namespace).decode()}{key_part(address.id)}/"
 
     def _key(self, envelope: Envelope) -> str:
         name = "checkpoint" if envelope.task is None else f"tasks/{key_part(envelope.task)}"
-        return self._folder(envelope.address) + name
+        return self._checkpoint_prefix(envelope.address) + name
 
     def _chunk_keys(self, envelope: Envelope) -> list[str]:
         return [f"{self._folder(envelope.address)}chunks/{envelope.digest}/{n}" for n in range(envelope.chunks)]
@@ -257,10 +257,10 @@ def envelope_of(value: bytes) -> Envelope:
 
 
 def grouped(matches: Iterable[Match]) -> Iterator[SavedCheckpoint]:
-    return joined(envelope_of(match.record.value) for match in matches)
+    return with_tasks(envelope_of(match.record.value) for match in matches)
 
 
-def joined(neighbours: Iterable[Envelope]) -> Iterator[SavedCheckpoint]:
+def with_tasks(neighbours: Iterable[Envelope]) -> Iterator[SavedCheckpoint]:
     """Joins each checkpoint with its tasks, and skips tasks without one."""
     for _, group in groupby(neighbours, lambda envelope: envelope.address):
         envelopes = list(group)

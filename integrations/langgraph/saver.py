@@ -124,7 +124,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
         """Deletes the checkpoints that have one of these as the `run_id` of their metadata."""
-        for run in texts("run_ids", run_ids):
+        for run in id_strings("run_ids", run_ids):
             self._records.delete_run(run)
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
@@ -143,7 +143,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
         """
         if strategy not in {"keep_latest", "delete"}:
             raise ValueError(f'strategy is "keep_latest" or "delete", not {strategy!r}')
-        for thread in texts("thread_ids", thread_ids):
+        for thread in id_strings("thread_ids", thread_ids):
             if strategy == "delete":
                 self._records.delete_thread(thread)
                 continue
@@ -268,7 +268,7 @@ def config_of(address: Address) -> RunnableConfig:
     return {"configurable": names}
 
 
-def texts(name: str, ids: Sequence[str]) -> list[str]:
+def id_strings(name: str, ids: Sequence[str]) -> list[str]:
     """Converts ids to strings. It refuses a single string, which would be taken for a sequence of letters."""
     if isinstance(ids, str):
         raise TypeError(f"{name} must be a list of ids, not a str")

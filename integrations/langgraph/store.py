@@ -143,7 +143,7 @@ class RingholdStore(BaseStore):
             return Delete(key)
         if not isinstance(op.value, Mapping):
             raise TypeError(f"the value of an item must be a mapping, not {type(op.value).__name__}")
-        units = [self._unit(vectors[text]) for text in self._texts_of(op)]
+        units = [self._normalized(vectors[text]) for text in self._texts_of(op)]
         item = StoredItem(
             value=dict(op.value),
             created_at=now if present is None else item_of(present).created_at,
@@ -156,11 +156,11 @@ class RingholdStore(BaseStore):
     def _search(self, op: SearchOp, query: Sequence[float] | None) -> list[tuple[Record, float | None]]:
         test, end = compile_filter(op.filter or {}), op.offset + op.limit
         page_size = PAGE_RECORDS if op.filter or query is not None else min(PAGE_RECORDS, max(1, end))
-        records = self._client.scan(prefix=self._folder(op.namespace_prefix), page_size=page_size)
+        records = self._client.scan(prefix=self._prefix_of(op.namespace_prefix), page_size=page_size)
         matches = ((record, item) for record in records if test((item := item_of(record)).value))
         if query is None:
             return [(record, None) for record, _ in islice(matches, op.offset, end)]
-        unit = self._unit(query)
+        unit = self._normalized(query)
         scored = ((record, similarity(unit, item.vectors)) for record, item in matches)
         return heapq.nlargest(end, scored, key=lambda each: -math.inf if each[1] is None else each[1])[op.offset :]
 
@@ -168,7 +168,7 @@ class RingholdStore(BaseStore):
         """Yields the matching namespaces. After each page it skips the last one, so a large one costs one page."""
         conditions = op.match_conditions or ()
         prefixes = [tuple(takewhile("*".__ne__, each.path)) for each in conditions if each.match_type == "prefix"]
-        start = self._folder(max(prefixes, key=len, default=()))
+        start = self._prefix_of(max(prefixes, key=len, default=()))
         end, last = after_all(start), None
         while keys := list(self._client.scan(start=start, end=end, keys_only=True, limit=PAGE_RECORDS)):
             for key in keys:
@@ -180,22 +180,24 @@ class RingholdStore(BaseStore):
             if len(keys) < PAGE_RECORDS:
                 return
             covers_all_below = is_match and op.max_depth is not None and len(namespace) >= op.max_depth
-            start = after_all(self._folder(namespace[: op.max_depth]) if covers_all_below else self._key(namespace, ""))
+            start = after_all(
+                self._prefix_of(namespace[: op.max_depth]) if covers_all_below else self._key(namespace, "")
+            )
             if start >= end:
                 return
 
-    def _unit(self, vector: Sequence[float]) -> list[float]:
+    def _normalized(self, vector: Sequence[float]) -> list[float]:
         if self.index_config and len(vector) != self.index_config.get("dims", len(vector)):
             raise ValueError(f"an embedding has {len(vector)} dimensions, but dims is {self.index_config['dims']}")
         length = math.hypot(*vector) or 1.0
         return [each / length for each in vector]
 
-    def _folder(self, namespace: Sequence[str]) -> bytes:
+    def _prefix_of(self, namespace: Sequence[str]) -> bytes:
         return "".join([self._prefix, *(f"{label}." for label in namespace)]).encode()
 
     def _key(self, namespace: Sequence[str], key: str) -> bytes:
         """The key of an item. It is unambiguous, because LangGraph allows no empty labels and no dots in them."""
-        return self._folder(namespace) + f".{key}".encode()
+        return self._prefix_of(namespace) + f".{key}".encode()
 
     def _names_of(self, key: bytes) -> tuple[tuple[str, ...], str]:
         labels, _, name = key.decode().removeprefix(self._prefix).partition("..")

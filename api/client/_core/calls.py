@@ -29,7 +29,7 @@ from ...proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
-from .earlier_nodes import explained, fall_back_to_pcre, keep_edits_at, refusal_for_first_release
+from .earlier_nodes import explained, fall_back_to_pcre, fit_edits_to_level, refusal_for_first_release
 from .liveness import standstill_s
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
@@ -154,7 +154,7 @@ Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded | AllEnded
 
 
 @dataclass(slots=True)
-class ShareOffer:
+class PartialResultsOffer:
     """Whether the last gateway let this client fetch partial results from the leaders itself. See page_calls.py."""
 
     is_made: bool = False
@@ -194,7 +194,7 @@ class CallContext:
     config: ClientConfig
     rng: random.Random
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
-    share_offer: ShareOffer = field(default_factory=ShareOffer)
+    share_offer: PartialResultsOffer = field(default_factory=PartialResultsOffer)
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
     claimed_indexes: dict[str, IndexClaims] = field(default_factory=dict)
     """The unique indexes that are looked up through claims, by name."""
@@ -240,7 +240,7 @@ class Call(ABC, Generic[Result]):
     _is_held = False
     """Whether the client itself refused the last attempt, without sending it."""
     _has_other_failure = False
-    _must_go_on = False
+    _must_keep_retrying = False
     """Whether a node may be lost or the outcome unknown. The call then retries even without a retry budget."""
     _needs_budget = False
     """Whether the last attempt was refused or ran out of time, so that the next may add to an overload."""
@@ -318,7 +318,7 @@ class Call(ABC, Generic[Result]):
             and (request := self._first_request(state, now)) is not None
         ):
             if routing.feature_level < VALUES_LEVEL:
-                keep_edits_at(routing.feature_level, request)
+                fit_edits_to_level(routing.feature_level, request)
             if routing.feature_level < PYTHON_PATTERNS_LEVEL:
                 fall_back_to_pcre(request)
             self._address, self._kind = state.leader or "", type(request)
@@ -330,7 +330,7 @@ class Call(ABC, Generic[Result]):
     def handle(self, event: Event, now: float) -> Effect[Result]:
         """Returns the next effect, given the event that followed the previous one."""
         if now > self._deadline:
-            self._excuse_standstill(now)
+            self._restart_timeout_after_sleep(now)
         if isinstance(event, SleepEnded):
             if self._is_refused and self._is_out_of_budget(now):
                 return self._on_deadline()
@@ -356,7 +356,7 @@ class Call(ABC, Generic[Result]):
         self._record_failure(event.error, now)
         return (on_error or self._handle_error)(event.error, now)
 
-    def _excuse_standstill(self, now: float) -> None:
+    def _restart_timeout_after_sleep(self, now: float) -> None:
         """Restarts the timeout, because the node of a local directory has slept too and had no chance to answer."""
         if self._context.routing.is_local and standstill_s(self._deadline, now) and self._standstills < STANDSTILLS_MAX:
             self._standstills += 1
@@ -422,7 +422,7 @@ class Call(ABC, Generic[Result]):
         if self._context.routing.is_first_release and (refusal := refusal_for_first_release(self._whole_request())):
             return Fail(refusal)
         if (feature_level := self._context.routing.feature_level) < VALUES_LEVEL:
-            keep_edits_at(feature_level, self._whole_request())
+            fit_edits_to_level(feature_level, self._whole_request())
         if feature_level < PYTHON_PATTERNS_LEVEL:
             fall_back_to_pcre(self._whole_request())
         effect, budget = self._attempt(now), self._context.retry_budget
@@ -497,7 +497,7 @@ class Call(ABC, Generic[Result]):
         budget.failures += 1
         self._has_other_failure = True
         if not (has_timed_out and self._only_reads()):
-            self._must_go_on = True
+            self._must_keep_retrying = True
         if error.reason in TIMEOUTS:
             self._attempt_timeout_s *= 2
             self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
@@ -532,7 +532,7 @@ class Call(ABC, Generic[Result]):
         return self._pause(retry_after_ms, now)
 
     def _is_out_of_budget(self, now: float) -> bool:
-        return not self._must_go_on and self._context.retry_budget.is_exhausted(now)
+        return not self._must_keep_retrying and self._context.retry_budget.is_exhausted(now)
 
     def _only_reads(self) -> bool:
         return False

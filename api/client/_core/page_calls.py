@@ -144,14 +144,14 @@ class PageCall(ReadCall[Result]):
     def as_member(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """The query as a lookup to coalesce, or None if it is no equality. If sent alone, it updates `shapes`."""
         if (member := member_of(self._query, self._timeout_s)) is not None:
-            self._accept = self._parse = partial(_observed, partial(observe, shapes, member), self._accept)
+            self._accept = self._parse = partial(_observe_and_accept, partial(observe, shapes, member), self._accept)
             self._is_small = (shape := shapes.get(member.shape)) is not None and not shape.owes
         return member
 
     def for_party(self, party: LookupGroup, members: Sequence[CoalescedLookup]) -> Call[None]:
         """Creates the call that looks up all members at once. Like any page, it asks the leaders or a gateway."""
         request = coalesced_request(members, NODE_LIMITS.page_items_max)
-        accept = partial(_observed, party.accept, lambda *_: None)
+        accept = partial(_observe_and_accept, party.accept, lambda *_: None)
         call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
         call._is_small = True
         return call if self._proximity is None else call.at_nearest_replica()
@@ -251,7 +251,7 @@ def _may_scan_values(request: AnyPageRequest) -> bool:
     return isinstance(request, kv_pb2.ScanRequest) and bool(request.filter)
 
 
-def _observed(
+def _observe_and_accept(
     observer: Callable[[Any, Sequence[Match]], None],
     accept: Callable[..., Result],
     response: Any,
@@ -295,7 +295,7 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
     if is_of_index:
         response.is_compound = first.is_compound
     if isinstance(query, QueryRequest):
-        return _merge_planned(query, shares, answers, min(page_sizes), response)
+        return _merge_query_results(query, shares, answers, min(page_sizes), response)
     if query.count_only:
         response.count, position = sum_counts([each.share for each in shares])
         response.next_page_token = page_token.encode(position, checksum) if position else b""
@@ -309,7 +309,7 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
     return response, page.matches
 
 
-def _merge_planned(
+def _merge_query_results(
     query: QueryRequest, shares: Sequence[Any], answers: Sequence[NodeMatches], bytes_max: int, response: Any
 ) -> MergedPage | None:
     """Merges the partial results of a `query`. None if the leaders chose different indexes, as during a build."""

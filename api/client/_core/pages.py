@@ -130,10 +130,10 @@ class Pages:
         self._first_page_token = b""
         """The node's token that continues at any position."""
         self._has_previous = False
-        self._front: Position | None = None
+        self._first_returned: Position | None = None
         """The position of the first returned item, if others may precede it."""
-        self._earlier: list[Any] | None = None
-        """The items of a previous page while it is read backwards, the last one first. It ends before `_front`."""
+        self._previous_page: list[Any] | None = None
+        """The items of a previous page as it is read backwards, the last first. It ends before `_first_returned`."""
         self._given_token: str | None = None
         self.missing_partitions: tuple[int, ...] = ()
         self.stale = False
@@ -164,9 +164,9 @@ class Pages:
             if not self._left:
                 raise InvalidRequest(Reason.QUERY_INVALID, "the token of a previous page needs a limit: its size")
             self._given_token = token
-            self._front = self._first
-            self._earlier = []
-            self._turn()
+            self._first_returned = self._first
+            self._previous_page = []
+            self._reverse()
 
     def next_request(self) -> Any:
         """The request for the next page. None if there is none."""
@@ -178,8 +178,8 @@ class Pages:
         if self._left is None or may_drop or (self._first is not None and not self._is_start_exact):
             query.limit = self._page_size
         else:
-            # Going back, it also reads the item at `_front`, and one that shows whether there are more.
-            query.limit = min(self._page_size, self._left + (0 if self._earlier is None else 2))
+            # Going back, it also reads the item at `_first_returned`, and one more to see if others precede.
+            query.limit = min(self._page_size, self._left + (0 if self._previous_page is None else 2))
         if self._first is None:
             query.ClearField("start_at")
         else:
@@ -192,15 +192,15 @@ class Pages:
         """Records a page and returns its items. `merged` has its matches if the client has merged them itself."""
         items = self._wanted(self._items_in(page, merged))
         self._last_page_token = self._query.page_token
-        if self._earlier is not None:
-            items = self._accept_earlier(self._earlier, items, page.next_page_token)
+        if self._previous_page is not None:
+            items = self._accept_earlier(self._previous_page, items, page.next_page_token)
         elif self._left is not None and len(items) > self._left:
             self._first, items = position_of(items[self._left]), items[: self._left]
         else:
             self._first = None if items else self._first
             self._query.page_token, self._has_ended = page.next_page_token, not page.next_page_token
         if items and self._has_previous and not self._fetched:
-            self._front = position_of(items[0])
+            self._first_returned = position_of(items[0])
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
         self.examined += page.examined
@@ -252,17 +252,17 @@ class Pages:
     def _accept_earlier(self, earlier: list[Any], items: list[Any], next_token: bytes) -> list[Any]:
         """Collects a previous page, and returns nothing until it is complete. Then the query goes forward again."""
         assert self._left, "a previous page has a size"
-        earlier += [each for each in items if position_of(each) != self._front]
+        earlier += [each for each in items if position_of(each) != self._first_returned]
         if next_token and len(earlier) <= self._left:
             self._first = None if items else self._first
             self._query.page_token = next_token
             return []
-        self._turn()
-        self._earlier = None
+        self._reverse()
+        self._previous_page = None
         self._has_previous = len(earlier) > self._left
         self._query.page_token = self._last_page_token = self._first_page_token
-        self._first = self._front
-        self._has_ended = self._front is None
+        self._first = self._first_returned
+        self._has_ended = self._first_returned is None
         found = earlier[: self._left][::-1]
         self._left = len(found)
         return found
@@ -270,14 +270,14 @@ class Pages:
     def _is_descending(self) -> bool:
         return bool(self._query.descending)
 
-    def _turn(self) -> None:
+    def _reverse(self) -> None:
         self._query.descending = not self._query.descending
 
     def token_of_previous(self) -> str | None:
         """The token of the page before the first item. After a last page without items, that ends with the query."""
-        if not self._has_previous or self._earlier is not None or not (self._fetched or self._has_ended):
+        if not self._has_previous or self._previous_page is not None or not (self._fetched or self._has_ended):
             return None
-        return encode_token(self._checksum(), self._first_page_token, self._front, PREVIOUS_FORMAT)
+        return encode_token(self._checksum(), self._first_page_token, self._first_returned, PREVIOUS_FORMAT)
 
     def token_at(self, item: Any) -> str:
         """The token that continues with an item of the last page."""
@@ -285,7 +285,7 @@ class Pages:
 
     def token_after_page(self) -> str | None:
         """The token that continues after all items so far. None if no page follows."""
-        if self._earlier is not None:
+        if self._previous_page is not None:
             return self._given_token
         return None if self._has_ended else encode_token(self._checksum(), self._query.page_token, self._first)
 

@@ -94,7 +94,9 @@ class QueryPages(Pages):
         if self.request.page_token.startswith(OFFSET_MARK):
             self._skip = self._whole_skip = min(OFFSET_MAX, int.from_bytes(self.request.page_token[len(OFFSET_MARK) :]))
             self.request.page_token = b""
-        elif self._has_previous or self._earlier is not None:  # the token has a position, which is after the offset
+        elif (
+            self._has_previous or self._previous_page is not None
+        ):  # the token has a position, which is after the offset
             self._skip = 0
         self._has_previous |= bool(self._skip)
 
@@ -178,7 +180,7 @@ class QueryPages(Pages):
     def _is_descending(self) -> bool:
         return is_descending(self.request)
 
-    def _turn(self) -> None:
+    def _reverse(self) -> None:
         self.request.reversed = not self.request.reversed
 
     def _checksum(self) -> bytes:

@@ -93,14 +93,14 @@ class ReadSet:
         known = self.writes, self.read, self._found
         with self.lock:
             new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
-            self._check_room(reads=len(new))
+            self._check_size_limits(reads=len(new))
             self.read.update({key: self._snapshot[key] for key in new if key in self._snapshot})
         return [key for key in new if key not in self._snapshot]
 
     def add(self, key: bytes, record: Record | None) -> None:
         """Records a read. If two reads of a key ran concurrently, the first counts for both."""
         with self.lock:
-            self._check_room(reads=key not in self.read)
+            self._check_size_limits(reads=key not in self.read)
             self.read.setdefault(key, record)
 
     def add_query(self, criteria: Criteria, page: QueryResponse, records: Iterable[Record]) -> None:
@@ -108,7 +108,7 @@ class ReadSet:
         read = decode_read_token(page.read_token)
         identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
         with self.lock:
-            self._check_room(reads=identity not in self._queries)
+            self._check_size_limits(reads=identity not in self._queries)
             check_reads_together([*(self._queries | {identity: read}).values()])
             self._queries[identity] = read
             self._criteria[key_of_query(criteria)] = criteria
@@ -213,7 +213,7 @@ class ReadSet:
             elif earlier is not None:
                 write = replace(write, keep_ttl=False)
         with self.lock:
-            self._check_room(writes=earlier is None)
+            self._check_size_limits(writes=earlier is None)
             self.writes[key] = write
             if before_commit is not None:
                 self.before_commit[before_commit] = None
@@ -271,7 +271,7 @@ class ReadSet:
         """Whether the run has read the same versions of these records."""
         return all(version_of(each) == version_of(self.read[key]) for key, each in records.items())
 
-    def _check_room(self, *, reads: int = 0, writes: int = 0) -> None:
+    def _check_size_limits(self, *, reads: int = 0, writes: int = 0) -> None:
         self.check_open()
         reads += self.count
         writes += len(self.writes)

@@ -254,8 +254,8 @@ class Routing:
         if len(topology.partitions) != len(self._partitions):
             self._partitions = [PartitionState() for _ in topology.partitions]
         partitions = list(zip(self._partitions, topology.partitions, strict=True))
-        ways = {at: self._ways_to(node) for at, node in enumerate(topology.nodes) if _is_serving(node)}
-        serving = {at: best for at, (best, *_) in ways.items()}
+        node_addresses = {at: self._addresses_of(node) for at, node in enumerate(topology.nodes) if _is_serving(node)}
+        serving = {at: best for at, (best, *_) in node_addresses.items()}
         is_newer = topology.epoch > self._epoch
         is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
@@ -266,7 +266,7 @@ class Routing:
                 for at, address in serving.items()
             }
             self.watched_nodes = () if has_fixed_attempts(self._config) else self.nodes
-            self._alternatives = {each[0]: each[1] for each in ways.values() if len(each) > 1}
+            self._alternatives = {each[0]: each[1] for each in node_addresses.values() if len(each) > 1}
             kept = {*self._addresses, *self._alternatives.values()}
             self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in kept}
             self._unresponsive = {
@@ -301,7 +301,7 @@ class Routing:
             LOGGER.debug("the endpoints are now %s", ", ".join(addresses))
         self._addresses = addresses
 
-    def _ways_to(self, node: cluster_pb2.Node) -> Sequence[str]:
+    def _addresses_of(self, node: cluster_pb2.Node) -> Sequence[str]:
         """The addresses of a node, the best first: the one with fewer failures, or its IP address if that is new.
 
         DNS may give the old one for a while, during which all other nodes may get new ones, too.
@@ -312,8 +312,8 @@ class Routing:
         has_moved = self._first_ips.setdefault(named, node.ip) != node.ip
         if not self._reaches_nodes:
             return (named,)
-        ways = (with_ip(named, node.ip), named) if has_moved else (named, with_ip(named, node.ip))
-        return sorted(ways, key=lambda address: self._backoffs.get(address, EndpointBackoff()).failures)
+        node_addresses = (with_ip(named, node.ip), named) if has_moved else (named, with_ip(named, node.ip))
+        return sorted(node_addresses, key=lambda address: self._backoffs.get(address, EndpointBackoff()).failures)
 
     def _check_cluster(self, topology: cluster_pb2.TopologyResponse, source: str) -> None:
         if not self.cluster_id:

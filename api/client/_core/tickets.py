@@ -47,7 +47,7 @@ CANDIDATES_MAX = 256
 
 
 @dataclass(slots=True)
-class Place:
+class NodeEntry:
     """The keys of a ticket on one node, and that node's last answer."""
 
     read_keys: list[bytes] = field(default_factory=list)
@@ -107,19 +107,19 @@ class TakeTurnCall:
         self._ticket = ticket
         self._keys = keys
         self._deadline = deadline
-        self._places: dict[str, Place] = {}
+        self._entries: dict[str, NodeEntry] = {}
         self._address = ""
         self._has_waited = False
 
     def start(self, now: float) -> Effect[bool]:
         for key, writes in self._keys.items():
-            if (address := keeper_of(self._context, key, now)) is None:
+            if (address := ticket_node_of(self._context, key, now)) is None:
                 return Finish(False)
-            place = self._places.setdefault(address, Place())
-            (place.written_keys if writes else place.read_keys).append(key)
+            entry = self._entries.setdefault(address, NodeEntry())
+            (entry.written_keys if writes else entry.read_keys).append(key)
         # After a change of keys or leaders, the ticket would be in the way on a node that it no longer needs.
         for address in sorted(self._ticket.addresses):
-            self._places.setdefault(address, Place())
+            self._entries.setdefault(address, NodeEntry())
         return self._next_request(now)
 
     def handle(self, event: Event, now: float) -> Effect[bool]:
@@ -131,34 +131,34 @@ class TakeTurnCall:
                 self._context.routing.mark_unreachable(self._address, now)
             return Finish(self._has_waited)
         assert isinstance(event, ResponseReceived)
-        place = self._places[self._address]
-        place.renewed_at = now
-        place.is_first = event.response.is_first
-        self._has_waited |= not place.is_first
+        entry = self._entries[self._address]
+        entry.renewed_at = now
+        entry.is_first = event.response.is_first
+        self._has_waited |= not entry.is_first
         return self._next_request(now)
 
     def _next_request(self, now: float) -> Effect[bool]:
-        behind = [address for address, place in self._places.items() if not place.is_first]
+        behind = [address for address, entry in self._entries.items() if not entry.is_first]
         if not behind:
             self._ticket.has_turn = True
             return Finish(self._has_waited)
         if now >= self._deadline:
             return Finish(self._has_waited)
-        due = [address for address, place in self._places.items() if now - place.renewed_at >= RENEW_S]
+        due = [address for address, entry in self._entries.items() if now - entry.renewed_at >= RENEW_S]
         if due:
             # The oldest first, or slow responses could keep the ticket from ever reaching the last node.
-            self._address = min(due, key=lambda address: self._places[address].renewed_at)
+            self._address = min(due, key=lambda address: self._entries[address].renewed_at)
             wait_s = 0.0
         else:
             self._address = behind[0]
             wait_s = min(RENEW_S, self._deadline - now)
-        ticket, place = self._ticket, self._places[self._address]
+        ticket, entry = self._ticket, self._entries[self._address]
         ticket.addresses.add(self._address)
         request = TakeTurnRequest(
             ticket_id=ticket.ticket_id,
             number=ticket.number,
-            read_keys=place.read_keys,
-            written_keys=place.written_keys,
+            read_keys=entry.read_keys,
+            written_keys=entry.written_keys,
             wait_ms=ceil(1000 * wait_s),
         )
         timeout_s = wait_s + self._context.config.attempt_timeout_s
@@ -205,7 +205,7 @@ class Reservation:
     def start(self, now: float) -> Effect[Record | None]:
         context = self._context
         self.may_succeed = False
-        if (address := keeper_of(context, self._prefix or b"/", now)) is None:
+        if (address := ticket_node_of(context, self._prefix or b"/", now)) is None:
             return Finish(None)
         names = [self._prefix + xxh3_64_digest(b"%d/%b" % (each.version, each.key)) for each in self._records]
         request = TakeTurnRequest(ticket_id=context.rng.randbytes(REQUEST_ID_BYTES), first_free_of=names)
@@ -226,7 +226,7 @@ class Reservation:
         return Finish(self._records[position] if is_reserved else None)
 
 
-def keeper_of(context: CallContext, key: bytes, now: float) -> str | None:
+def ticket_node_of(context: CallContext, key: bytes, now: float) -> str | None:
     """The leader of the key's partition, if it can be asked. A load balancer would spread a ticket's requests."""
     routing = context.routing
     partition = routing.partition_of(key)

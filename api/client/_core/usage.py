@@ -71,23 +71,23 @@ class UsageCall(AnyReleaseCall[Usage]):
 
     _counted: Mapping[str, int] = MappingProxyType({})
     """The progress of the count on each node. If a node answers too late, the next begins a count of its own."""
-    _counter = ""
+    _counting_node = ""
     _waits_for_node = False
     """The node reports its progress at the end of each attempt."""
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Usage]:
         counted = number_in(error.details, "counted") if error.reason == Reason.INCOMPLETE else None
         if counted is None or counted <= self._counted.get(self._address, -1):
-            self._counter = ""
+            self._counting_node = ""
             return super()._handle_error(error, now)
         self._deadline = now + self._timeout_s
         self._counted = {**self._counted, self._address: counted}
-        self._counter = self._address
+        self._counting_node = self._address
         self._retries.record_error(error)
         return self._attempt_if_time_left(now)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
-        return self._counter or super()._choose_endpoint(partition, now)
+        return self._counting_node or super()._choose_endpoint(partition, now)
 
 
 def count_request(

@@ -79,7 +79,7 @@ class Window:
         self.waiting: OrderedDict[Place, None] = OrderedDict()
         self._lowest = lowest
         self._initial = initial
-        self._rest_s = inf
+        self._idle_latency_s = inf
         self._latencies: list[float] = []
         self._shrunk_at = -inf
         self._moved_at = 0.0
@@ -88,7 +88,7 @@ class Window:
         self._refused_at = self._delayed_at = self._sheds_until = -inf
         self._failures = 0
         self._timeout_s_max: float
-        self._forget_queue(0.0)
+        self._reset_queue_statistics(0.0)
 
     def try_begin(self, place: Place, now: float) -> bool:
         if self.waiting or len(self.running) >= self.limit:
@@ -101,12 +101,12 @@ class Window:
     def queue(self, place: Place, now: float, failures: int) -> None:
         """Queues a call, or refuses it while shedding load. `failures` is the client's `RetryBudget.failures`."""
         if not self.waiting and not self._is_shedding:
-            self._forget_queue(now)
+            self._reset_queue_statistics(now)
         elif self._is_shedding and now >= self._sheds_until:
             # Callers that repeat refused calls look like a growing load, until they are allowed to wait.
-            self._forget_queue(now)
+            self._reset_queue_statistics(now)
         self._timeout_s_max = max(self._timeout_s_max, place.timeout_s)
-        if failures != self._failures and not self._do_nodes_refuse(now):
+        if failures != self._failures and not self._has_recent_refusal(now):
             self._rises = 0  # the queue may grow because a node is lost, which must fail no call (P6)
         self._failures = failures
         if (passed_s := now - self._interval_at) >= INTERVAL_S:
@@ -121,11 +121,11 @@ class Window:
     def advance(self, now: float) -> None:
         """Admits the calls for which there is room. Waiting calls must call this once per INTERVAL_S."""
         is_stalled = now - self._moved_at >= (2 if self._is_shedding else 1) * INTERVAL_S
-        if is_stalled and self.waiting and len(self.running) >= self.limit and not self._do_nodes_refuse(now):
+        if is_stalled and self.waiting and len(self.running) >= self.limit and not self._has_recent_refusal(now):
             # Overloaded nodes answer or refuse. These calls wait for something else, which the next may not need.
             self.limit = len(self.running) + min(self._stall_step, len(self.waiting))
             self._stall_step = min(4 * self._stall_step, 4 * len(self.running))
-            self._forget_queue(now)
+            self._reset_queue_statistics(now)
         while len(self.running) < self.limit and (place := self._take()) is not None:
             place.began_at = self._moved_at = now
             self.running.add(place)
@@ -147,7 +147,7 @@ class Window:
         """How long the call may wait in all, as things stand."""
         if self._is_overloaded(now):
             return LAST_PATIENCE_SHARE * place.timeout_s
-        needed_s = LATENCIES_LEFT_MIN * self._rest_s if self._rest_s < inf else 0.0
+        needed_s = LATENCIES_LEFT_MIN * self._idle_latency_s if self._idle_latency_s < inf else 0.0
         return min(PATIENCE_SHARE * place.timeout_s, place.timeout_s - needed_s)
 
     def stop_waiting(self, place: Place, now: float) -> None:
@@ -157,9 +157,9 @@ class Window:
 
     def _is_overloaded(self, now: float) -> bool:
         would_flood = len(self.waiting) > FLOOD_CALLS and now <= self._delayed_at + REFUSAL_MEMORY_S
-        return would_flood or self._do_nodes_refuse(now)
+        return would_flood or self._has_recent_refusal(now)
 
-    def _do_nodes_refuse(self, now: float) -> bool:
+    def _has_recent_refusal(self, now: float) -> bool:
         return now <= self._refused_at + REFUSAL_MEMORY_S
 
     def leave(self, place: Place, now: float) -> None:
@@ -175,13 +175,13 @@ class Window:
             self.advance(now)
 
     def _adjust(self, latency_s: float, now: float) -> None:
-        if self._rest_s == inf:
-            self._rest_s = latency_s
-        delay_s_max = DELAY_S_MAX + self._rest_s / 2
+        if self._idle_latency_s == inf:
+            self._idle_latency_s = latency_s
+        delay_s_max = DELAY_S_MAX + self._idle_latency_s / 2
         if self.waiting or self.limit < self._initial:
-            if latency_s - self._rest_s < DOUBLING_SHARE * delay_s_max:
+            if latency_s - self._idle_latency_s < DOUBLING_SHARE * delay_s_max:
                 self.limit += 1
-            elif latency_s - self._rest_s < GROWING_SHARE * delay_s_max:
+            elif latency_s - self._idle_latency_s < GROWING_SHARE * delay_s_max:
                 self.limit += max(SLOW_GROWTH, 1 / self.limit)
             else:
                 self._delayed_at = now
@@ -189,22 +189,22 @@ class Window:
         latencies.append(latency_s)
         if (calls := len(latencies)) >= ROUND_CALLS_MAX or 2 * calls >= self.limit:
             self._latencies = []
-            self._end_round(sorted(latencies)[calls // 2], self._rest_s + delay_s_max, now)
+            self._end_round(sorted(latencies)[calls // 2], self._idle_latency_s + delay_s_max, now)
 
     def _end_round(self, median_s: float, slow_s: float, now: float) -> None:
         used = len(self.running) + 1
         if median_s <= slow_s:
-            self._rest_s = min(self._rest_s, median_s)
+            self._idle_latency_s = min(self._idle_latency_s, median_s)
             if not self.waiting and self.limit > max(self._initial, 2 * used):
                 self.limit -= 1  # an unused limit has not been shown to be safe
-        elif self.limit <= self._lowest and not self._do_nodes_refuse(now):
+        elif self.limit <= self._lowest and not self._has_recent_refusal(now):
             # This client is not the cause: the nodes are distant, or the calls are large.
-            self._rest_s += (median_s - self._rest_s) / 4
+            self._idle_latency_s += (median_s - self._idle_latency_s) / 4
         else:
             factor = max(SHRINK_MAX, SHRINK_MIN * slow_s / median_s)
             self.limit, self._shrunk_at = max(self._lowest, factor * min(self.limit, used)), now
 
-    def _forget_queue(self, now: float) -> None:
+    def _reset_queue_statistics(self, now: float) -> None:
         self._interval_at, self._limit_before = now, self.limit
         self._ended: int = 0
         self._calls_max = self._rises = 0

@@ -32,7 +32,7 @@ from .model_times import ZonedField
 from .models import ModelMismatch
 from .plain_models import loaded_as
 
-_WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
+_FIELD_SYNTAX = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 GAPS_PER_FILTER = 8
@@ -43,7 +43,7 @@ ORDERED = (str, *NUMBERS, date, UUID, Enum)
 
 def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, Load]:
     """Returns an aggregate's field and the loader of its results. Raises ModelMismatch and InvalidRequest."""
-    if (found := _WRITTEN.fullmatch(written)) is None:
+    if (found := _FIELD_SYNTAX.fullmatch(written)) is None:
         remedy = f"name only its path, and optionally :caseless, :zone= or one of :{', :'.join(Period)}"
         raise ModelMismatch(f"the model {model.__name__} decides how the field {written!r} is read: {remedy}", written)
     path, period, caseless, zone = found.groups()
@@ -93,7 +93,7 @@ class ModelAggregation:
 
     def _resolve_loaded(self, operator: str, written: str) -> tuple[Field, Load]:
         field, load = resolve_in_model(self._model, operator, written)
-        found = _WRITTEN.fullmatch(written)
+        found = _FIELD_SYNTAX.fullmatch(written)
         assert found is not None, "it has been resolved"
         described = descriptor_at(self._model, names_of(found[1]))
         self.doubts.append(self._doubts_about(described, field))

@@ -72,7 +72,7 @@ class StoredComputed:
 
     def add_to(self, document: Any, value: Any) -> None:
         """Computes the field from `value`, the loaded document, and stores it. Raises ValueError or its own errors."""
-        for place, owner in _places(document, value, self.parents):
+        for place, owner in _owners_at(document, value, self.parents):
             text = self.field.owner.__pydantic_serializer__.to_json(
                 owner, include={self.field.name}, by_alias=True, warnings=False
             )
@@ -85,7 +85,7 @@ class StoredComputed:
         return is_optional and getattr(owner, self.field.name) is None
 
     def shown_in(self, document: Any, value: Any) -> list[Any]:
-        return [getattr(owner, self.field.name) for _, owner in _places(document, value, self.parents)]
+        return [getattr(owner, self.field.name) for _, owner in _owners_at(document, value, self.parents)]
 
 
 @lru_cache(MODELS_CACHED_MAX)
@@ -99,7 +99,7 @@ def declared_computed(model: type) -> tuple[StoredComputed, ...]:
     declared = getattr(model, "__indexes__", ())
     for index in declared if isinstance(declared, tuple | list) else ():
         for names in _paths_of(index):
-            if choices := _way_to_computed(model, names):
+            if choices := _path_to_computed(model, names):
                 *parents, field = (each[-1] for each in choices)
                 computed = StoredComputed(tuple(parents), field, index.name)
                 if problem := _why_not_storable(choices):
@@ -113,7 +113,7 @@ def declared_computed(model: type) -> tuple[StoredComputed, ...]:
 def indexes_with_computed(model: type) -> frozenset[str]:
     """The names of the indexes that have a computed field in their fields or their filter."""
     declared = getattr(model, "__indexes__", ())
-    return frozenset(it.name for it in declared if any(_way_to_computed(model, names) for names in _paths_of(it)))
+    return frozenset(it.name for it in declared if any(_path_to_computed(model, names) for names in _paths_of(it)))
 
 
 def _paths_of(index: Any) -> list[tuple[str, ...]]:
@@ -135,7 +135,7 @@ def _paths_in(condition: Any, base: tuple[str, ...]) -> Iterator[tuple[str, ...]
             yield from _paths_in(inner, path)
 
 
-def _way_to_computed(model: type, names: Sequence[str]) -> list[list[ModelField]]:
+def _path_to_computed(model: type, names: Sequence[str]) -> list[list[ModelField]]:
     """The `path_choices` up to the first computed field, which is stored whole. Empty if there is none."""
     named: list[str] = []
     last: list[ModelField] = []
@@ -178,19 +178,19 @@ def _objects_at(document: Any, steps: Sequence[ModelField]) -> Iterator[dict[str
             yield from _objects_at(document.get(name), steps[1:])
 
 
-def _places(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[tuple[dict[str, Any], Any]]:
+def _owners_at(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[tuple[dict[str, Any], Any]]:
     """Yields each object at the end of the steps as a pair of its JSON and its loaded form. Raises ValueError."""
     if value is None or value is msgspec.UNSET:
         return
     if is_root_model(type(value)):
-        yield from _places(document, value.root, steps[1:])
+        yield from _owners_at(document, value.root, steps[1:])
     elif isinstance(value, SEQUENCES) and isinstance(document, list):
         for part, element in zip(document, value, strict=True):
-            yield from _places(part, element, steps)
+            yield from _owners_at(part, element, steps)
     elif not isinstance(document, dict):
         raise ValueError("its object is not stored as a JSON object")
     elif not steps:
         yield document, value
     else:
         member = next((it for name, it in (members(value) or {}).items() if key_text(name) == steps[0].name), None)
-        yield from _places(document.get(steps[0].stored_name), member, steps[1:])
+        yield from _owners_at(document.get(steps[0].stored_name), member, steps[1:])

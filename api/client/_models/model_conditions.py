@@ -173,7 +173,7 @@ class ObjectTests:
 
     def __init__(self, model: type) -> None:
         self._model = model
-        self._outline = Outline()
+        self._placeholders = Outline()
         self.uses: list[tuple[FieldDescriptor, Any]] = []
         self._further_doubts: list[list[Written] | None] = []
         self.has_python_pattern = False
@@ -190,7 +190,7 @@ class ObjectTests:
 
     def of_filter(self, given: Any, base: Path = ()) -> Test:
         with limited_depth():
-            return self._compiled(ConditionParser().of_filter(self._outline.of_filter(given)), base)
+            return self._compiled(ConditionParser().of_filter(self._placeholders.of_filter(given)), base)
 
     def of_values(self, given: Any) -> Test:
         """Like `of_filter`, but an operand of its field's type is never a stored form."""
@@ -203,7 +203,7 @@ class ObjectTests:
         with limited_depth():
             written = parse_json(given) if isinstance(given, str) else decoded_filter(given)
             if isinstance(written, Mapping) and tests_the_element(written):
-                condition = ConditionParser().of_field((), self._outline.of_field(written))
+                condition = ConditionParser().of_field((), self._placeholders.of_field(written))
                 return self._compiled(condition, names)
             return partial(_holds_in_object, self.of_filter(written, names))
 
@@ -252,14 +252,14 @@ class ObjectTests:
             return lambda value: _type_of(field, value) in condition.names
         if not isinstance(condition, Regex):
             return self._comparison(field, condition)
-        pattern = FieldPattern(field, self._outline.operands[int(condition.pattern.text)])
+        pattern = FieldPattern(field, self._placeholders.operands[int(condition.pattern.text)])
         self._further_doubts.append(doubts := pattern.doubts())
         self.has_python_pattern |= doubts != []
         return lambda value: not isinstance(value, ARRAYS) and pattern.is_found_in(as_json(value, field.within))
 
     def _comparison(self, field: FieldDescriptor, condition: Compare | OneOf | Prefix) -> Test:
         places = condition.operands if isinstance(condition, OneOf) else (condition.operand,)
-        given = [self._outline.operands[int(each.value)] for each in places]
+        given = [self._placeholders.operands[int(each.value)] for each in places]
         relation = "$prefix" if isinstance(condition, Prefix) else getattr(condition, "operator", Operator.EQUAL)
         if self._takes_stored_forms:
             meant = [meant_in_filter(field, relation, each) for each in given]
@@ -424,7 +424,7 @@ def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -
         return False
     if isinstance(value, datetime) and isinstance(meant, datetime):
         if (value.utcoffset() is None) != (meant.utcoffset() is None):
-            return _of_unlike_times(field, relation, value)
+            return _compare_naive_with_aware(field, relation, value)
         value, meant = value - meant, timedelta()  # `==` is false in the hour that a change of the clocks repeats
     if relation == Operator.EQUAL:
         return is_same(meant, value)
@@ -436,7 +436,7 @@ def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -
         return False
 
 
-def _of_unlike_times(field: FieldDescriptor, relation: str, value: datetime) -> bool:
+def _compare_naive_with_aware(field: FieldDescriptor, relation: str, value: datetime) -> bool:
     """Handles a naive time against an aware one. A naive operand raises, since `$ne` would select all records."""
     if value.utcoffset() is not None:
         raise field.error("has a time with a zone, and is compared with one without a zone: give that one")
@@ -462,7 +462,7 @@ def _notation_test(field: FieldDescriptor, relation: str, meant: Notation | Seri
 
     def holds(value: Any) -> bool:
         if needs_zone and isinstance(value, datetime) and value.utcoffset() is None:
-            return _of_unlike_times(field, relation, value)
+            return _compare_naive_with_aware(field, relation, value)
         return test(as_json(field.localized(value) if is_elsewhere else value, field.within))
 
     return holds

@@ -391,20 +391,20 @@ class FieldDescriptor:
         return [*unusual, *self.with_unknown_default()]
 
     def with_null(self) -> list[Written]:
-        return _below(self.steps[:-1], [{name: {**PRESENT, "$eq": None}} for name in self.steps[-1].names])
+        return _nested_under(self.steps[:-1], [{name: {**PRESENT, "$eq": None}} for name in self.steps[-1].names])
 
     def with_value(self, operators: Written) -> list[Written]:
         """Filters for the records in which one value meets the operators, under any of the field's names."""
         last = self.steps[-1]
         wanted = {"$elemMatch": operators} if last.is_array else operators
-        return _below(self.steps[:-1], [{name: wanted} for name in last.names])
+        return _nested_under(self.steps[:-1], [{name: wanted} for name in last.names])
 
     def with_unknown_default(self) -> list[Written]:
         return [
             each
             for depth, step in enumerate(self.steps)
             if not step.is_default_certain
-            for each in _below(self.steps[:depth], [dict.fromkeys(step.names, ABSENT)])
+            for each in _nested_under(self.steps[:depth], [dict.fromkeys(step.names, ABSENT)])
         ]
 
     def written(self, value: Any) -> Any:
@@ -549,7 +549,7 @@ def _is_compared_alike(default: Any, field: ModelField) -> bool:
     return not members(default)
 
 
-def _below(parents: Sequence[Step], filters: list[Written]) -> list[Written]:
+def _nested_under(parents: Sequence[Step], filters: list[Written]) -> list[Written]:
     """Turns filters on the object at the end of some steps into filters on the record."""
     for step in reversed(parents):
         if step.is_array:

@@ -180,7 +180,7 @@ def changed(value: Any, changes: Changes) -> Any:
 
     Validators also run on the other fields, which have passed them before. Their results for those are discarded.
     """
-    return adopted(value, Validation(type(value)).of(value, changes, ()), changes) if changes else value
+    return adopted(value, ObjectRebuilder(type(value)).of(value, changes, ()), changes) if changes else value
 
 
 def adopted(old: Any, validated: Any, changes: Changes) -> Any:
@@ -210,7 +210,7 @@ def derived_fields(old: Any, after: Mapping[str, object]) -> dict[str, object]:
     return {name: each for name, each in others.items() if is_same(before[name], again[name])}
 
 
-class Validation:
+class ObjectRebuilder:
     """Rebuilds and validates the objects of a `model`, from the innermost changed one outwards."""
 
     def __init__(self, model: type) -> None:

@@ -51,8 +51,8 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
         is_number = type(given) in (int, float) and field.kinds == [Decimal] and as_number(field.written(1)) == 1
         return Form.STORED if is_number and abs(given) < math.inf else Form.OBJECT
     if type(given) is str and str in field.classes:
-        return _of_text(field, relation, given)
-    return _of_number(field, given) if type(given) in (int, float, bool) else Form.OBJECT
+        return _form_of_string(field, relation, given)
+    return _form_of_number(field, given) if type(given) in (int, float, bool) else Form.OBJECT
 
 
 def _is_spelled_as_written(field: FieldDescriptor, relation: str, given: str) -> bool:
@@ -69,7 +69,7 @@ def _is_written_back(field: FieldDescriptor, given: Any) -> bool:
     return (loaded := field.loaded(given)) is not MISSING and field.written(loaded) == given
 
 
-def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
+def _form_of_string(field: FieldDescriptor, relation: str, given: str) -> Form:
     is_whole = relation not in PARTIAL
     loaded = field.loaded(given)
     if loaded is not MISSING and loaded != given and field.written(loaded) in (given, MISSING):
@@ -91,7 +91,7 @@ def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
     return Form.UNCLEAR if loaded == given != field.written(given) and not begins_alike else Form.LOOKALIKE
 
 
-def _of_number(field: FieldDescriptor, given: float) -> Form:
+def _form_of_number(field: FieldDescriptor, given: float) -> Form:
     if isinstance(given, bool):
         return Form.LOOKALIKE if field.written(given) is (not given) else Form.OBJECT
     loaded = field.loaded(given)

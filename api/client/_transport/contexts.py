@@ -113,8 +113,8 @@ def url_settings(url: str) -> ConnectionSettings:
 
 def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:
     """`config.toml` in the user's directory for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
-    folder = Path(environment.get("XDG_CONFIG_HOME") or Path.home() / ".config")
-    return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or folder / "ringhold" / "config.toml")
+    directory = Path(environment.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+    return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or directory / "ringhold" / "config.toml")
 
 
 def read_context(name: str | None) -> dict[str, Any]:
