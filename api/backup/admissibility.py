@@ -26,7 +26,7 @@ from .errors import BackupError, RestoreRefused
 from .patience import Patience
 
 COMBINATIONS_MAX = 64
-"""In one query, within the limit of the nodes."""
+"""The combinations of field values in one query, which keeps it within the limit of the nodes."""
 
 MEASURES: Sequence[Callable[[BackupRecord], int]] = (
     lambda record: len(record.key),
@@ -45,7 +45,7 @@ DIGEST_BYTES = 16
 
 
 class LimitCheck:
-    """The limits are settings of the nodes. So these judge the records that are the largest in some respect."""
+    """Checks records against the nodes' size limits, by sending a node the largest record by each measure."""
 
     def __init__(self) -> None:
         self._largest: dict[Callable[[BackupRecord], int], BackupRecord] = {}
@@ -57,7 +57,7 @@ class LimitCheck:
                 self._largest[measure] = max([self._largest.get(measure, measured[0]), *measured], key=measure)
 
     def ask(self, client: Client) -> None:
-        """Raises RestoreRefused and RingholdError."""
+        """Have a node check the largest records. Raises RestoreRefused and RingholdError."""
         for record in {each.key: each for each in self._largest.values()}.values():
             try:
                 client.admin.backups.check([record])
@@ -69,11 +69,11 @@ class LimitCheck:
 
 
 class IndexCheck:
-    """Derives the entries of each record, as leaders will.
+    """Checks records against declared indexes, by deriving their entries as leaders will.
 
-    A record that does not fit one of the cluster's `enforced` indexes raises RestoreRefused, and so does an explicit
-    entry under the name of an `idle` one. Otherwise an `idle` or a `new` index that it does not fit is noted in
-    `unfit`, with the reason.
+    The cluster has `enforced` indexes, and `idle` ones, which have failed and refuse nothing. The restore adds `new`
+    ones. A record that does not fit an `enforced` index raises RestoreRefused, and so does an explicit entry under the
+    name of an `idle` one. Any other index that a record does not fit is noted in `unfit`, with the reason.
     """
 
     def __init__(
@@ -184,7 +184,7 @@ def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> 
 def check_no_rebuild(
     declared: Iterable[DeclaredIndex], target: bytes, refusal: type[BackupError] = RestoreRefused
 ) -> None:
-    """Raises `refusal`. A successor refuses records too, and is about to replace the index that was checked."""
+    """Refuse a rebuild that overlaps `target`: its successor rejects records too, and replaces the checked index."""
     for index in declared:
         if index.successor is None or index.successor.state == "FAILED":
             continue
@@ -193,7 +193,7 @@ def check_no_rebuild(
 
 
 def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    """`keys` has the key that wants each value. Returns such keys, each with another one that has the value now."""
+    """Pairs each restored key with another record that has its unique value now. `keys` maps values to keys."""
 
     def ask(fields: Sequence[set[bytes | None]]) -> list[tuple[bytes, bytes]]:
         matches = client.find(index, tuple(AnyOf(*values) for values in fields), with_records=False)
@@ -203,7 +203,7 @@ def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes,
 
 
 def queries_for(values: Iterable[bytes]) -> Iterator[list[set[bytes | None]]]:
-    """The choices for each field of queries that cover the values. A query finds all combinations of its choices."""
+    """Groups index values into queries. A query has a set of choices per field, and finds all their combinations."""
     query: list[set[bytes | None]] = []
     for value in sorted(map(without_directions, values)):
         fields: Sequence[bytes | None] = split_fields(value) if value.startswith(COMPOUND) else [value]

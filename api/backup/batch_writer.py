@@ -20,7 +20,7 @@ REJECTIONS_NAMED = 3
 
 @dataclass(slots=True)
 class Tally:
-    """As in RestoreCounts."""
+    """Counts what became of the records of a restore. RestoreCounts explains the fields."""
 
     records: int = 0
     renumbered: int = 0
@@ -30,14 +30,14 @@ class Tally:
     rejected: int = 0
     first_rejections: list[str] = field(default_factory=list)
     by_lifetime_ms: Counter[int] = field(default_factory=Counter)
-    """The records with a TTL, by a time that they last at least. It is 0 or a power of two, so there are few."""
+    """The records with a TTL, by a lower bound of their lifetime. It is 0 or a power of two, so there are few."""
 
     @property
     def total(self) -> int:
         return self.records + self.kept + self.expired + self.rejected
 
     def lasting(self, duration_ms: float) -> int:
-        """At least so many of the `records` do not expire within that time after they were written."""
+        """A lower bound for the number of `records` that are still alive `duration_ms` after they were written."""
         return self.records - sum(count for lifetime, count in self.by_lifetime_ms.items() if lifetime <= duration_ms)
 
 
@@ -49,7 +49,7 @@ class PartWriter:
         self._sizes = BatchSizes(records_max=BATCH_RECORDS, slots_max=SEGMENTS_IN_FLIGHT)
 
     def write(self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]) -> None:
-        """A part that has failed is written again, in smaller ones. Raises RingholdError."""
+        """Write a batch part by part. A failed part is retried in smaller parts. Raises RingholdError."""
         while batch:
             batch = batch[self._patience.call(self._write_first, batch, write_part) :]
 
@@ -74,7 +74,7 @@ class PartWriter:
 
 
 class BatchWriter:
-    """The threads of a restore share it."""
+    """Writes and counts the batches of a restore, whose threads share it. Its methods raise RingholdError."""
 
     def __init__(self, *, client: Client, plan: RestorePlan, patience: Patience) -> None:
         self.tally = Tally()
@@ -84,12 +84,11 @@ class BatchWriter:
         self._lock = Lock()
 
     def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:
-        """Raises RingholdError."""
         sent: set[bytes] = set()
         self._parts.write(batch, lambda part: self._write_part(segment, part, sent))
 
     def _write_part(self, segment: int, part: Sequence[ArchivedRecord], sent: set[bytes]) -> None:
-        """It counts all records, or none."""
+        """Write a part, and count either all of its records or, after an error, none."""
         live = wanted = self._plan.selection.to_write(segment, part)
         if self._plan.position.only_missing:
             # An attempt without an answer may have written a record, which was missing all the same.
@@ -113,7 +112,7 @@ class BatchWriter:
                 tally.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
 
     def _send(self, records: Sequence[BackupRecord]) -> RestoreRecordsResponse:
-        """A node also rejects a record if those before it have too many entries, so only a rejection alone counts."""
+        """Send records, and retry each rejected one alone: the records before it may have had too many entries."""
         answer = self._client.admin.backups.restore(records)
         failed = {each.key for each in answer.failures}
         del answer.failures[:]

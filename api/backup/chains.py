@@ -1,6 +1,7 @@
-"""Reads the state that a backup stands for: a full backup, and the increments up to the chosen one.
+"""Reads the records of a backup *chain*: a full backup, and the incremental backups up to the chosen one.
 
-Each segment is sorted by key in all of them. So they are merged with one chunk of each in memory.
+A *segment* has the records of one partition, sorted by key and cut into files called *chunks*. So the backups of a
+chain are merged with one chunk of each in memory.
 """
 
 import secrets
@@ -38,10 +39,10 @@ class ChainLink(NamedTuple):
 
 
 class BackupChain:
-    """A finished backup with all that it builds on. `links` begin with the newest, and `inventory` is that one's."""
+    """A finished backup with its ancestors. `links` begin with the newest backup, and `inventory` describes it."""
 
     point_name = ""
-    """The point of a continuous backup up to which changes are added; empty for none."""
+    """The restore point up to which changes are added; empty for none."""
 
     _pin: Pin | None = None
 
@@ -58,7 +59,7 @@ class BackupChain:
                 raise BackupDamaged(f"backup {child_id} has other segments than its parent {parent_id}")
 
     def pin(self) -> str:
-        """Keep `prune` away for as long as this object lives. Returns why it can't, if so. Raises BackupError."""
+        """Keep `prune` away while this object lives. Returns why that has failed, or "". Raises BackupError."""
         if self._pin is None:
             self._pin = Pin([each.files for each in self.links], secrets.token_hex(8))
             weakref.finalize(self, self._pin.release)  # a plan has a chain, and no method that would end it
@@ -72,7 +73,7 @@ class BackupChain:
             self._pin = None
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
-        """The records of a segment at the instant, in the order of their keys. Raises BackupError."""
+        """The records of a segment in the snapshot, in the order of their keys. Raises BackupError."""
         if self._pin is not None:  # a plan, or the filling of a standby, may take longer than a pin lasts
             self._pin.keep()
         layers = [chain.from_iterable(link.chunks(segment)) for link in self.links]
@@ -110,7 +111,7 @@ class BackupChain:
 
 
 def newest_of_each_key(layers: Sequence[Iterable[ArchivedRecord]]) -> Iterable[ArchivedRecord]:
-    """`layers` begin with the newest. Of equal keys, `merge` yields that of the first layer first."""
+    """Merges sorted `layers`, newest first, keeping each key's newest record: `merge` yields that one first."""
     if len(layers) == 1:
         return layers[0]
     return (next(same) for _, same in groupby(merge(*layers, key=KEY_OF), KEY_OF))

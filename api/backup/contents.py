@@ -1,7 +1,8 @@
 """The names and the contents of the files of a backup. docs/internals/formats.md specifies them.
 
-Every later release must read what this one writes (P14). So nothing here refers to the messages between clients and
-nodes, or to what an engine stores.
+A backup is a directory with a *manifest*, an *inventory* of everything but the records, and *chunks* of records. The
+chunks of one partition form a *segment*. Every later release must read what this one writes (P14), so nothing here
+refers to the messages between clients and nodes, or to what an engine stores.
 """
 
 import re
@@ -25,7 +26,7 @@ SERIES_PREFIX = "points-"
 SERIES_ID = re.compile(SERIES_PREFIX + BACKUP_ID.pattern)
 
 POINT_FILE = re.compile(r"([0-9]{6})-([0-9]{13})-([0-9]{1,9})\.point")
-"""Its number in the series, its time, and the number of its files of changes. So a listing needs no key."""
+"""A restore point's number in its series, its time, and its number of change files. So a listing needs no key."""
 
 POINT_NAME = re.compile(f"({SERIES_ID.pattern})/{POINT_FILE.pattern}")
 
@@ -37,7 +38,7 @@ PROGRESS = "progress"
 SERIES_HEAD = "series"
 CHUNK_SUFFIX = ".chunk"
 OWN_FILE = re.compile(rf"({MANIFEST}|{INVENTORY}|{BEGUN}|{PROGRESS}|[0-9]{{5}}-[0-9]{{6,}}\.chunk)(\.new)?")
-"""All that a backup ever writes to its folder. Nothing else is removed there."""
+"""The names of all files that a backup writes to its directory. Nothing else is removed there."""
 
 TIME_MS_MAX = 253_402_214_400_000
 """The last day of the year 9999, after which Python has no dates."""
@@ -72,7 +73,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     marker: Amount = 0
     journal: bytes = b""
     instant: bytes = b""
-    """The tag by which points witness it; empty below feature level 4. Version 0.3.0 omits the fields from here on."""
+    """The snapshot's tag, which series heads list; empty below feature level 4. 0.3.0 omits the fields from here on."""
     after: PointName | None = None
     """The newest restore point in the destination when the backup began."""
     key_id: bytes = b""
@@ -102,7 +103,7 @@ class ArchivedRecord(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class BackupSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One of equal ranges of the hashes of keys, which had `records` when its clock showed `clock_ms`.
+    """The metadata of one range of key hashes, which had `records` when its log time was `clock_ms`.
 
     No key in it has had a version above `revision`, not even a deleted one.
     """
@@ -132,11 +133,11 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
 
 @dataclass(frozen=True, slots=True)
 class ArchivedAccess(AccessRules):
-    """The rules with the quotas, or None if those are unknown. Only here does version 0.3.0 ignore a new field."""
+    """The access rules with the `quotas`, which are None if unknown. Only here does 0.3.0 ignore a new field."""
 
     quotas: tuple[Quota, ...] | None = None
     has_moved_quotas: bool = False
-    """In a point with `moved_from`: whether that move has copied the quotas of the old cluster."""
+    """Whether the move in a restore point's `moved_from` has copied the quotas of the old cluster."""
 
 
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -178,7 +179,7 @@ def decode_chunk(name: str, content: bytes, after: bytes) -> list[ArchivedRecord
 
 
 def decode_document(name: str, content: bytes, kind: type[Document]) -> Document:
-    """Raises BackupDamaged."""
+    """Decode a JSON file. Raises BackupDamaged."""
     try:
         return msgspec.json.decode(content, type=kind)
     except (ValueError, RecursionError) as error:

@@ -1,4 +1,8 @@
-"""Makes a backup: begins an instant, writes the records of each partition as chunks, and then the manifest."""
+"""Makes a backup: takes a consistent snapshot, writes the records of each partition, and then the manifest.
+
+The records of one partition form a *segment*, which is cut into files called *chunks*. The protocol calls the snapshot
+an `instant`. The nodes keep it under a lease, so an interrupted backup can be resumed for a while.
+"""
 
 import dataclasses
 import secrets
@@ -62,8 +66,8 @@ from .restored_quotas import present_quotas
 from .workers import BackupEvents, SegmentWorkers
 
 CHUNK_BYTES = 1 * MIB
-"""A chunk ends with the record that reaches this size. So it depends on the instant alone, not on pages or on who
-writes it, and two processes that resume one backup write the same chunks."""
+"""A chunk ends with the record that reaches this size. So chunks depend on the snapshot alone, not on pages or on the
+writer, and two processes that resume one backup write the same chunks."""
 
 SAVE_INTERVAL_S = 2.0
 ID_TIME = "%Y%m%d-%H%M%S-%f"
@@ -96,7 +100,7 @@ class BackupOptions:
 
 
 class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
-    """The first `chunks` of a segment are durable. They take `size` bytes, and cover `records` up to `last_key`."""
+    """The progress of a segment: its first `chunks` are durable, take `size` bytes, and end at `last_key`."""
 
     chunks: Amount = 0
     size: Amount = 0
@@ -106,7 +110,7 @@ class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SavedBackup(msgspec.Struct):
-    """The file PROGRESS. It lives no longer than an instant, so it is no part of the format."""
+    """The content of the file PROGRESS. It lives no longer than a snapshot, so it is no part of the backup format."""
 
     instant: bytes
     records_estimate: Amount
@@ -166,7 +170,7 @@ def now_ms() -> int:
 
 
 def resumable(client: Client, destination: BackupDestination, note: Callable[[str], object]) -> SavedBackup | None:
-    """The newest backup, if it is unfinished and the cluster still keeps its instant."""
+    """The newest backup, if it is unfinished and the cluster still keeps its snapshot."""
     newest = next(reversed(destination.backups()), None)
     try:
         saved = None if newest is None or newest.manifest() else newest.read_document(PROGRESS, SavedBackup)
@@ -198,7 +202,7 @@ def resumable(client: Client, destination: BackupDestination, note: Callable[[st
 def begin_backup(
     client: Client, destination: BackupDestination, options: BackupOptions, note: Callable[[str], object]
 ) -> SavedBackup:
-    """Begin an instant, and save what is needed to resume."""
+    """Take a snapshot, and save what is needed to resume."""
     parent = choose_parent(destination, options.chain_max, note) if options.incremental else None
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
@@ -257,7 +261,7 @@ def begin_backup(
 
 
 def point_before(destination: BackupDestination, earlier: PointFile | None, tag: bytes) -> str | None:
-    """An instant may take long. With a tag, any point may be named, because a later one says that it is later."""
+    """The restore point for the manifest's `after`. With a `tag`, one from during the snapshot is safe to name."""
     later = newest_point_after(destination, earlier.name if earlier else SERIES_PREFIX) if tag else None
     point = later or earlier
     return point.name if point else None
@@ -278,7 +282,7 @@ def instant_for(client: Client, options: BackupOptions, note: Callable[[str], ob
 
 
 def unfinished_restores(client: Client, begun: BeginInstantResponse) -> list[str]:
-    """A message for each restore because of which the instant may lack records. Missing copies do not count."""
+    """A message for each restore because of which the snapshot may lack records. `to_prefix` ones don't count."""
     instant = LeasedInstant(client, begun.instant)
     problems = []
 
@@ -378,11 +382,11 @@ class BackupWriter:
         self._files: BackupFiles = destination.backup(saved.inventory.manifest.id)
         self._parent: BackupChain | None = None
         self._read = [each.records for each in saved.positions]
-        """The records of each segment that have passed, also those whose chunk is not written yet."""
+        """The number of records read from each segment, including those whose chunk is not written yet."""
         self._save_at = time.monotonic() + SAVE_INTERVAL_S
 
     def write(self) -> BackupManifest:
-        """Raises ParentDamaged, BackupError and RingholdError."""
+        """Write the remaining segments and the manifest. Raises ParentDamaged, BackupError and RingholdError."""
         parent_id = self._saved.inventory.manifest.parent
         segments = [number for number, each in enumerate(self._saved.positions) if not each.is_done]
         try:

@@ -1,4 +1,4 @@
-"""A folder or a bucket with backups, and the files of one backup in it."""
+"""A directory or a bucket with backups, and the files of one backup in it."""
 
 import os
 import re
@@ -30,10 +30,10 @@ from .stores import BackupStore, FolderStore, StoredFile
 
 URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
 MISTYPED_URL = re.compile(r"""[\s"']*((s3[an]?|gs|gcs|az|azure|b2|minio|https?|sftp|file):|s3;?//)""", re.IGNORECASE)
-"""Other tools write `s3:bucket`, and `Path` turns `s3://` into `s3:/`. Such a folder is lost with its machine."""
+"""Other tools write `s3:bucket`, and `Path` turns `s3://` into `s3:/`. Such a directory is lost with its machine."""
 
 NEVER_ENCRYPTED = (MANIFEST, BEGUN, SERIES_HEAD)
-"""`list` and `prune` need no key."""
+"""The files that `list` and `prune` read, which need no key."""
 
 
 def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = lambda _text: None) -> BackupStore:
@@ -108,7 +108,7 @@ class BackupDestination:
 
 
 class FolderFiles:
-    """Reads and writes the files in one folder. The methods raise the errors of `unwrap`, and DestinationFailed."""
+    """Reads and writes the files in one directory. The methods raise the errors of `unwrap`, and DestinationFailed."""
 
     def __init__(self, *, store: BackupStore, backup_id: str, key: BackupKey | None) -> None:
         self.id = backup_id
@@ -129,7 +129,7 @@ class FolderFiles:
             raise BackupDamaged(f"{path} is damaged: it claims to be encrypted") from error
 
     def write(self, name: str, content: bytes) -> int:
-        """Returns the size of the file, which is durable by then."""
+        """Write a file durably, and return its size."""
         path = f"{self.id}/{name}"
         file = wrap(path, content, None if name in NEVER_ENCRYPTED else self._cipher)
         self._store.write(path, file)
@@ -147,7 +147,7 @@ class BackupFiles(FolderFiles):
     """The files of one backup."""
 
     def manifest(self, name: str = MANIFEST) -> BackupManifest | None:
-        """None if the backup is unfinished. The file BEGUN has the same form."""
+        """The manifest, or None if the backup is unfinished. The file BEGUN has the same form."""
         manifest = self.read_document(name, BackupManifest)
         if manifest is not None and manifest.id != self.id:
             raise BackupDamaged(f"{self.id}/{name} belongs to backup {manifest.id}")
@@ -165,7 +165,7 @@ class BackupFiles(FolderFiles):
         return has_content and self.manifest() is None  # it may have been finished during the listing
 
     def inventory(self, manifest: BackupManifest | None = None) -> BackupInventory:
-        """Of a finished backup. A `manifest` that was just read saves a request."""
+        """The inventory of a finished backup. Passing a `manifest` that was just read saves a request."""
         manifest = manifest or self.manifest()
         inventory = None if manifest is None else self.read_document(INVENTORY, BackupInventory)
         if inventory is None:
@@ -181,7 +181,7 @@ class BackupFiles(FolderFiles):
         return any(self.stored())
 
     def mark_finished(self) -> None:
-        """Remove the files of a running backup. Without the right to delete, an empty PROGRESS says the same."""
+        """Remove the files of a running backup. Without permission to delete, an empty PROGRESS says the same."""
         try:
             self.remove_files(PROGRESS, BEGUN)
         except DestinationFailed:

@@ -21,7 +21,7 @@ NOT_ENCRYPTED = bytes(KEY_CHECK_BYTES)
 CHECKSUM_BYTES = 32
 
 CONTENT_BYTES_MAX = 64 * MIB
-"""Of a file after decompression. A chunk needs far less, unless it has a record above the default limits."""
+"""The largest file after decompression. A chunk needs far less, unless it has a record above the default limits."""
 
 FILE_BYTES_MAX = CONTENT_BYTES_MAX + MIB
 

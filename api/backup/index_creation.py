@@ -8,7 +8,7 @@ PROBLEMS_OF_ONE_INDEX = (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED, Reason.I
 
 
 def create_archived_index(client: Client, index: ArchivedIndex, *, rules: int, wait: bool) -> RingholdError | None:
-    """Returns the error if the index can't be declared or built, which must not keep records out. Raises all others."""
+    """Declare an index. A problem of this index alone is returned, so that it keeps no records out."""
     try:
         client.create_index(
             index.name,

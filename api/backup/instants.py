@@ -1,4 +1,4 @@
-"""One instant of a cluster, from the side of a client that reads it. See docs/internals/backup.md."""
+"""Takes and reads a consistent snapshot, which the protocol calls an `instant`. See docs/internals/backup.md."""
 
 import struct
 import time
@@ -13,21 +13,21 @@ from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ReadInstantRes
 from .contents import ArchivedRecord
 
 LEASE_S = 300.0
-"""For so long after its reader was killed, an instant takes space on the nodes, and the reader can be resumed."""
+"""How long the nodes keep a snapshot after its reader was killed. Until then, the reader can be resumed."""
 
 RENEWAL_S = 30.0
 
 BEGIN_TIMEOUT_S = 120.0
-"""An instant takes three commits in a row if they are slow, and the attempts of the call must grow to that time."""
+"""A snapshot takes three commits in a row if they are slow, and the attempts of the call must grow to that time."""
 
 
 def begin_instant(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:
-    """Raises RingholdError."""
+    """Take a consistent snapshot of the cluster. Raises RingholdError."""
     return client.admin.backups.begin(LEASE_S, begins_journal=begins_journal, timeout=BEGIN_TIMEOUT_S)
 
 
 def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
-    """In a page of a journal, a deleted record has the version 0. Raises RingholdError."""
+    """Decode the rows of a page. In a page of a journal, a deleted record has the version 0. Raises RingholdError."""
     records = []
     try:
         for key, row in zip(page.keys[:], page.rows[:], strict=True):
@@ -50,7 +50,7 @@ def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
 
 
 class LeasedInstant:
-    """The instant that `token` names. Threads can share it. Its methods raise RingholdError."""
+    """Reads and renews the snapshot that `token` names. Threads can share it. Its methods raise RingholdError."""
 
     def __init__(self, client: Client, token: bytes) -> None:
         self._backups = client.admin.backups
@@ -74,6 +74,6 @@ class LeasedInstant:
                 return
 
     def end(self) -> None:
-        """Free the space on the nodes. Raises nothing: otherwise the lease does that."""
+        """Free the snapshot's space on the nodes. Errors are ignored, because the end of the lease frees it too."""
         with suppress(RingholdError):
             self._backups.end(self._token)

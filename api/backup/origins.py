@@ -66,7 +66,7 @@ def may_have_made(destination: BackupDestination, manifest: BackupManifest, begu
 
 
 def has_replaced(manifest: BackupManifest, cluster_id: str, base: str) -> bool:
-    """Whether another cluster has made a backup after `base`. An archiver may store a few more points, in vain."""
+    """Whether this is a backup of another cluster, made after `base`. Restore points stored after it are useless."""
     return manifest.origin is not None and manifest.origin.cluster_id != cluster_id and manifest.id > base
 
 

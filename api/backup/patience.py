@@ -1,4 +1,4 @@
-"""Repeats the calls of a restore while the cluster is overloaded or has a fault. All of them can be repeated."""
+"""Retries the calls of backup commands while the cluster is overloaded or has a fault. All are safe to repeat."""
 
 import time
 from collections.abc import Callable
@@ -18,7 +18,7 @@ Result = TypeVar("Result")
 
 
 class Patience:
-    """Threads can share it. `note` is only called in the thread that has created it."""
+    """Retries calls with exponential backoff. Threads can share it, but only its creator's thread calls `note`."""
 
     def __init__(self, retry_for_s: float, note: Callable[[str], object]) -> None:
         self._retry_for_s = retry_for_s
@@ -31,7 +31,7 @@ class Patience:
     def call(
         self, function: Callable[Arguments, Result], *arguments: Arguments.args, **options: Arguments.kwargs
     ) -> Result:
-        """Raises the last error when the call has kept failing for `retry_for_s`."""
+        """Call a function until it succeeds. Raises the last error when it has kept failing for `retry_for_s`."""
         pause_s = PAUSE_S_MIN
         give_up_at: float | None = None
         while True:

@@ -1,6 +1,6 @@
 """Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/backup.md.
 
-A pin is an empty file in the folder of a backup. Its age is judged by what the destination has stored since.
+A pin is an empty file in the directory of a backup. Its age is judged by what the destination has stored since.
 """
 
 import time
@@ -11,13 +11,13 @@ from .destination import BackupFiles
 from .errors import BackupDamaged, DestinationFailed
 
 PIN_LEASE_S = 86_400.0
-"""For so long an interrupted restore can be resumed whatever `prune` is told, and its backups take room."""
+"""How long the backups of an interrupted restore are kept, whatever `prune` is told, so that it can be resumed."""
 
 RENEWAL_S = 600.0
 
 
 class Pin:
-    """The pins of one `owner` on a chain of backups. `failure` says why it could not write them, if so."""
+    """The pins of one `owner` on a chain of backups. `failure` says why they could not be written, or is empty."""
 
     def __init__(self, backups: Sequence[BackupFiles], owner: str) -> None:
         self.failure = ""
@@ -48,7 +48,7 @@ class Pin:
 
 
 def check_not_pruned(backups: Sequence[BackupFiles], outcome: str) -> None:
-    """`prune` removes a manifest before it last looks for pins, so one side sees the other. Raises BackupError."""
+    """Check backups after pinning. `prune` removes a manifest and then looks for pins, so one side sees the other."""
     for backup in backups:
         if backup.manifest() is None:
             raise BackupDamaged(

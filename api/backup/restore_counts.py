@@ -9,7 +9,7 @@ from .errors import BackupError
 
 
 class _Items(NamedTuple):
-    """Programs unpack these, so there can never be more of them."""
+    """The tuple items of RestoreCounts. Applications unpack them, so there can never be more."""
 
     manifest: BackupManifest
     records: int

@@ -36,7 +36,7 @@ class RestoreOptions:
 
 
 def check_options(options: RestoreOptions) -> None:
-    """Raises InvalidBackupOptions."""
+    """Raises InvalidBackupOptions if an option is invalid, or conflicts with another."""
     to_prefix = to_bytes("to_prefix", options.to_prefix)
     if options.at is not None:
         time_ms_of(options.at)

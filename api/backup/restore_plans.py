@@ -1,4 +1,7 @@
-"""Checks a backup and the cluster that shall get it, and says what a restore would do. It changes no record."""
+"""Checks a backup and the cluster that is to get it, and says what a restore would do. It changes no record.
+
+A restore saves its progress, its *position*, as a record in the cluster. A restore with `to_prefix` makes *copies*.
+"""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -39,7 +42,7 @@ CLOCK_SKEW_MS_MAX = 60_000
 
 @dataclass(slots=True)
 class Survey:
-    """The selected records of a backup are `expired`, `present` or `wanted`. Some of the wanted are `with_ttl`."""
+    """Counts the selected records of a backup as `expired`, `present` or `wanted`. Some wanted ones are `with_ttl`."""
 
     wanted: int = 0
     with_ttl: int = 0
@@ -85,7 +88,7 @@ def plan_restore(
 
 
 class RestorePlanner:
-    """For one plan. Its methods raise RestoreRefused, and the errors of the client and of the destination."""
+    """Makes one plan. Its methods raise RestoreRefused, and the errors of the client and of the destination."""
 
     def __init__(self, *, client: Client, options: RestoreOptions, events: BackupEvents) -> None:
         self._client = client
@@ -179,14 +182,14 @@ class RestorePlanner:
             )
 
     def _check_caller(self) -> str:
-        """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""
+        """Check for the admin permission, and return the user. The nodes would check only after `overwrite` deletes."""
         caller = self._patience.call(self._client.whoami)
         if caller.user and all(grant.right is not Right.ADMIN for grant in caller.grants):
             raise RestoreRefused(f"a restore needs the admin permission, which user {caller.user} does not have")
         return caller.user
 
     def _check_cluster(self) -> int:
-        """Returns the feature level."""
+        """Check that the cluster can take a restore now, and return its feature level."""
         status = self._patience.call(self._client.admin.status)
         if status.feature_level < BACKUPS_LEVEL:
             raise RestoreRefused(f"a restore needs feature level {BACKUPS_LEVEL}: run `ringhold cluster upgrade`")
@@ -232,7 +235,7 @@ class RestorePlanner:
         return saved
 
     def _with_options(self, position: RestorePosition) -> RestorePosition:
-        """A resumed restore keeps the precautions of its first attempt, even if their options are forgotten."""
+        """The position with this attempt's options. The precautions of the first attempt stay, even if now omitted."""
         return replace(
             position,
             prefix=self._prefix,
@@ -279,7 +282,7 @@ class RestorePlanner:
         return not (self._options.overwrite and key.startswith(self._target))
 
     def _check_names_are_free(self, names: set[str]) -> None:
-        """No index can be declared while a record has an explicit entry under its name."""
+        """Check that no record that stays has an explicit entry under one of these names, which blocks declaring it."""
         taken = names_with_entries(sender_of(self._client)) if names else []
         for name in sorted(names.intersection(taken)):
             for match in self._client.find(name, with_records=False):
@@ -386,7 +389,7 @@ class RestorePlanner:
 
 
 def stands_for(present: DeclaredIndex, index: ArchivedIndex) -> bool:
-    """Later rules will do: a program may have declared its indexes before an old backup is restored."""
+    """Whether an existing index can replace an archived one. It may have later rules, as declared by an application."""
     is_alike = (present.prefix, present.fields, present.unique) == (index.prefix, index.fields, index.unique)
     if index.rules < SIGNED_RULES <= present.rules and any(each != without_sign(each) for each in index.fields):
         return False  # the same text names another field

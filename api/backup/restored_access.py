@@ -10,8 +10,8 @@ from .errors import RestoreRefused
 def missing_access(client: Client, rules: AccessRules, caller: str) -> list[AccessOperation]:
     """The roles, users and tokens to add, in an order in which the rules are valid after each of them.
 
-    Nothing that the cluster has is changed, so nobody loses a right, however far the restore gets. Two different users
-    or roles of one name are not merged, because the tokens of one would get the rights of the other.
+    Nothing that the cluster has is changed, so nobody loses a permission, however far the restore gets. Two different
+    users or roles of one name are not merged, because the tokens of one would get the permissions of the other.
     """
     if rules.users and not caller:
         raise RestoreRefused(

@@ -1,4 +1,4 @@
-"""Gives a cluster the quotas of a backup or of a point, beside its own."""
+"""Gives a cluster the quotas of a backup or of a restore point, in addition to its own."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -9,7 +9,7 @@ from ..errors import ChangeRefused, InvalidRequest, Unsupported, format_key
 
 
 class QuotaPlan(NamedTuple):
-    """The `changes` remove a quota with None. Then the prefixes `copied` have the source's, unlike the `own`."""
+    """The `changes` by prefix (None removes a quota), the prefixes `copied` after them, and the cluster's `own`."""
 
     changes: dict[bytes, int | None]
     copied: frozenset[bytes]
@@ -17,7 +17,7 @@ class QuotaPlan(NamedTuple):
 
 
 def plan_quotas(source: Sequence[Quota], present: Mapping[bytes, int], copied: frozenset[bytes]) -> QuotaPlan:
-    """What was `copied` follows the source. Removals come first, because the number of quotas is limited."""
+    """Plan how the `copied` quotas follow the source. Removals come first, because the number of quotas is limited."""
     wanted = {each.prefix: each.bytes_max for each in source}
     own = [prefix for prefix in present if prefix not in copied and present[prefix] != wanted.get(prefix)]
     prefixes = [*(each for each in present if each not in wanted), *wanted]
@@ -26,7 +26,7 @@ def plan_quotas(source: Sequence[Quota], present: Mapping[bytes, int], copied: f
 
 
 def present_quotas(client: Client) -> dict[bytes, int]:
-    """Raises RingholdError."""
+    """The cluster's quotas in bytes, by prefix. Raises RingholdError."""
     try:
         return {each.prefix: each.bytes_max for each in client.admin.quotas()}
     except Unsupported:  # such a release has none
@@ -34,7 +34,7 @@ def present_quotas(client: Client) -> dict[bytes, int]:
 
 
 def change_quota(client: Client, prefix: bytes, bytes_max: int | None) -> str:
-    """Returns why the cluster refuses it, which must not keep records out, or nothing. Raises RingholdError."""
+    """Set or remove a quota. A refusal must not keep records out, so its message is returned; otherwise ""."""
     try:
         if bytes_max is None:
             client.admin.remove_quota(prefix)

@@ -1,6 +1,8 @@
-"""Writes a backup into a cluster: the definitions of indexes, the records, and at last users and quotas.
+"""Writes a backup into a cluster: the definitions of indexes, the records, and finally users and quotas.
 
-Every step can be repeated, so a resumed restore runs all of them. It reports only what it has seen itself (P20).
+Every step can be repeated, so a resumed restore runs all of them. It reports only what it has seen itself (P20). Its
+progress, the *position*, is a record in the cluster. To keep their versions, restored records use a range of versions
+that the partitions skip for them.
 """
 
 import time
@@ -64,7 +66,7 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
 
 
 class BackupRestorer:
-    """`plan.position` stays where this attempt has begun, while `_position` advances."""
+    """One attempt of a restore. `plan.position` stays where the attempt has begun, while `_position` advances."""
 
     def __init__(self, *, client: Client, plan: RestorePlan, events: BackupEvents) -> None:
         self._client = client
@@ -75,7 +77,7 @@ class BackupRestorer:
         self._record = PositionRecord(client, plan.selection.target)
         self._position = plan.position
         self._lock = Lock()
-        """For the threads that advance the position."""
+        """Guards `_position`, which several threads advance."""
         # Every attempt has the same owner, so that the last one releases the pins of all.
         cluster_id = self._patience.call(client.admin.topology).cluster_id
         owner = sha256(cluster_id.encode() + self._record.key).hexdigest()[:16]
@@ -128,7 +130,7 @@ class BackupRestorer:
         return counts
 
     def _check_plan_holds(self) -> None:
-        """A long time may have passed since the plan. An index that is being dropped still occupies its name."""
+        """Wait for dropped indexes to free their names, and check that no index has changed since the plan."""
         while True:
             declared = self._patience.call(self._client.list_indexes)
             if all(each.state != "DROPPING" for each in declared):
@@ -145,7 +147,7 @@ class BackupRestorer:
                 raise RestoreRefused(f"index {index.name!r} was declared while the backup was checked: try again")
 
     def _pin_backups(self) -> None:
-        """Unlike the pins of the plan, these outlast a failure, for `--resume`."""
+        """Pin the backups. Unlike the pins of the plan, these outlast a failure, for `--resume`."""
         self._pin.keep()
         try:
             check_not_pruned([each.files for each in self._plan.chain.links], "nothing was changed")
@@ -167,7 +169,7 @@ class BackupRestorer:
         self._position = self._position.after_deletion()
 
     def _end_skipped_versions(self) -> None:
-        """A later restore of this backup has the same id, and must not give a deleted key its version again."""
+        """Close the skipped versions. A later restore of this backup must not give a deleted key its version again."""
         self._patience.call(self._client.admin.backups.prepare_restore, [0])
 
     def _early_indexes(self) -> list[ArchivedIndex]:
@@ -175,7 +177,7 @@ class BackupRestorer:
         return [each for each in self._plan.indexes if each.name in names]
 
     def _declare_indexes(self) -> None:
-        """An index that exists before its records needs no build."""
+        """Declare the indexes that all records fit. An index that exists before its records needs no build."""
         for name in sorted(self._plan.unfit_indexes.intersection(self._position.new_indexes)):
             self._patience.call(self._client.drop_index, name)  # an earlier attempt may have created it
         for index in self._early_indexes():
@@ -187,7 +189,7 @@ class BackupRestorer:
         return self._patience.call(create_archived_index, self._client, index, rules=self._rules_of(index), wait=wait)
 
     def _rules_of(self, index: ArchivedIndex) -> int:
-        """An index that the cluster has keeps its rules, which may be later ones, also by a rebuild since the plan."""
+        """The rules for an index. One that the cluster has keeps its own, which may be later, as after a rebuild."""
         if not why_outdated(definition_of(index)):  # saves listing a thousand indexes for each of them
             return index.rules
         for present in self._patience.call(self._client.list_indexes):
@@ -196,7 +198,7 @@ class BackupRestorer:
         return index.rules
 
     def _wait_for_indexes(self) -> dict[str, str]:
-        """Returns those that are not as they were, as in `RestoreCounts.failed_indexes`."""
+        """Build all indexes, and return the failures for `RestoreCounts.failed_indexes`."""
         failed = {}
         for index in self._plan.indexes:
             self._events.progress("indexing", self._writer.tally.total, self._plan.survey.total)
@@ -211,9 +213,9 @@ class BackupRestorer:
         return failed
 
     def _had_failed(self, index: ArchivedIndex, error: RingholdError) -> bool:
-        """By P15, an index that can't take a record of the backup was not ready in the original either.
+        """Whether the index was not ready in the original either, as P15 says if a record of the backup doesn't fit.
 
-        A unique one may have been, with a duplicate of 0.2.0, and programs rely on it without ever querying it.
+        A unique index may have been ready, with a duplicate of 0.2.0, and applications rely on it without querying it.
         """
         if index.name not in self._plan.unfit_indexes or self._rules_of(index) != index.rules:
             return False
@@ -239,7 +241,7 @@ class BackupRestorer:
         return f"index {index.name!r} was not restored: {error.message}"
 
     def _add_quotas(self) -> None:
-        """They come last, because the records may exceed them. Like users, they are no part of a prefix."""
+        """Restore the quotas, last because the records may exceed them. A restore of a prefix leaves them out."""
         archived = self._plan.chain.inventory.access.quotas
         if not archived or self._plan.selection.target:
             return
@@ -251,7 +253,7 @@ class BackupRestorer:
             self._events.note(f"warning: {problem}" if problem else f"restored the quota of {format_key(prefix)}")
 
     def _count_vanished(self) -> int:
-        """A lower bound, because the other records under the prefix can hide a deletion."""
+        """A lower bound for the restored records deleted since. Other records under the prefix can hide a deletion."""
         tally = self._writer.tally
         self._events.progress("counting", tally.total, self._plan.survey.total)
         present = self._patience.call(count_records, self._client, self._plan.selection.target)
@@ -288,7 +290,7 @@ class BackupRestorer:
         self._save_at = time.monotonic() + SAVE_POSITION_S
 
     def _write_rest(self, segment: int, workers: SegmentWorkers) -> None:
-        """The records of a segment that no earlier attempt has passed."""
+        """Write the records of a segment that no earlier attempt has passed."""
         plan = self._plan
         rest = (each for each in plan.chain.records(segment) if not plan.position.has_passed(segment, each.key))
         for batch in plan.selection.batches(rest):
@@ -299,7 +301,7 @@ class BackupRestorer:
             self._position = self._position.finishing(segment)
 
     def _write_again(self, segment: int, workers: SegmentWorkers) -> None:
-        """The other records of a segment. The nodes store only those that are missing."""
+        """Write the records that earlier attempts have passed. The nodes store only those that are missing."""
         plan = self._plan
         passed = (each for each in plan.chain.records(segment) if plan.position.has_passed(segment, each.key))
         for batch in plan.selection.batches(passed):

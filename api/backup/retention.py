@@ -34,7 +34,7 @@ Measure: TypeAlias = Callable[[BackupManifest, BackupManifest], int]
 
 
 class BackupState(StrEnum):
-    """`COMPLETE`: the files of the backup and its parents are there, with the right sizes. `verify` reads them."""
+    """The state of a backup. `COMPLETE` means that all files of its chain have the right sizes; `verify` reads them."""
 
     COMPLETE = "complete"
     UNFINISHED = "unfinished"
@@ -44,7 +44,7 @@ class BackupState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ListedBackup:
-    """`manifest` is None if it can't be read, and has no counts while the backup is unfinished.
+    """A backup in a listing. `manifest` is None if it can't be read, and has no counts while it is unfinished.
 
     All files of the backup take `size` bytes, and the last was written at `written_s`.
     """
@@ -78,7 +78,7 @@ def complete_among(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
 
 
 def with_log_times(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
-    """The manifests of the complete ones."""
+    """The manifests of the complete backups, with their log times filled in."""
     return [
         msgspec.structs.replace(each.manifest, log_time_ms=each.log_time_ms)
         for each in backups
@@ -87,7 +87,7 @@ def with_log_times(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
 
 
 def describe_backup(backup: BackupFiles) -> ListedBackup | None:
-    """Without regard to its parent. None if it has no file."""
+    """Describe a backup without looking at its parent. None if it has no file."""
     state, manifest, problem = BackupState.COMPLETE, None, ""
     log_time_ms = 0
     try:
@@ -180,6 +180,7 @@ def prunable_backups(
 def with_sure_ages(
     rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
 ) -> "RetentionRule":
+    """The rule, changed to also keep the backups that are old by the clock but not by log time."""
     since_s = older_s(with_log_times(backups), keep_within.total_seconds(), believed_ms)
     sure = replace(rule, created_since_s=min(rule.created_since_s, since_s))
     if spared := {each.id for each in rule.prunable(backups)} - {each.id for each in sure.prunable(backups)}:
@@ -220,7 +221,7 @@ def pinned_among(destination: BackupDestination, backups: Sequence[ListedBackup]
 
 
 def needed_by_points(reader: TimelineReader, backups: Sequence[ListedBackup], rule: "RetentionRule") -> frozenset[str]:
-    """The backups that all states need, from the first on that the options promise."""
+    """The backups that are needed to restore every state, from the oldest one that the options promise to keep."""
     if rule.created_since_s < float("inf"):
         reader.list_around(int(1000 * rule.created_since_s))
     complete = complete_among(backups)
@@ -246,7 +247,7 @@ def needed_by_points(reader: TimelineReader, backups: Sequence[ListedBackup], ru
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionRule:
-    """The backups whose ids are `exempt` stay, and do not count towards `keep`. Those that are `needed` count."""
+    """Decides which backups to prune. `exempt` and `needed` ones stay, but only `needed` ones count towards `keep`."""
 
     keep: int
     created_since_s: float
@@ -288,7 +289,7 @@ def of_other_clusters(backups: Sequence[ListedBackup]) -> set[str]:
 
 
 def last_base_of_points(backups: Sequence[ListedBackup]) -> str | None:
-    """The id of the newest complete backup that points can continue, unless it is the newest of all."""
+    """The id of the newest complete backup that restore points can continue, unless it is the newest of all."""
     complete = complete_among(backups)
     base = next((each for each in reversed(complete) if each.marker), None)
     return None if base is None or base is complete[-1] else base.id
@@ -313,7 +314,7 @@ def with_newest_verified(
 
 
 def verify_with_any_key(destination: BackupDestination, backup_id: str, events: BackupEvents) -> None:
-    """Without the right key, check the checksum of each chunk of the chain. `list_backups` has checked the rest."""
+    """Verify a backup, or without the right key only its chunks' checksums. `list_backups` has checked the rest."""
     with suppress(WrongBackupKey):
         verify_backup(destination, backup_id, events)
         return
@@ -341,14 +342,14 @@ def remove_backups(destination: BackupDestination, backups: Iterable[ListedBacku
 
 
 def proven_ms(earlier: BackupManifest, later: BackupManifest) -> int:
-    """The log times of two clusters can't be compared, so the time between their backups does not count."""
+    """The log time between two backups. It is 0 for different clusters, whose log times can't be compared."""
     if not earlier.log_time_ms or not is_of_same_cluster(earlier, later):
         return 0
     return max(0, later.log_time_ms - earlier.log_time_ms)
 
 
 def believed_ms(earlier: BackupManifest, later: BackupManifest) -> int:
-    """By the clock if the later backup has no log time. Otherwise those of version 0.3.0 would never grow old."""
+    """The time between two backups, by the clock if there is no log time. Otherwise those of 0.3.0 would never age."""
     if not later.log_time_ms and is_of_same_cluster(earlier, later):
         return max(0, later.created_ms - earlier.created_ms)
     return proven_ms(earlier, later)
@@ -359,7 +360,7 @@ def is_of_same_cluster(earlier: BackupManifest, later: BackupManifest) -> bool:
 
 
 def older_s(backups: Sequence[BackupManifest], age_s: float, passed_ms: Measure = proven_ms) -> float:
-    """Whatever has a time up to the result is at least `age_s` older than the last backup. Infinite without one.
+    """A time up to which everything is at least `age_s` older than the last backup. Infinite without a backup.
 
     >>> times = [(10_000, 1_000), (20_000, 11_000), (9_030_000, 21_000)]  # the clock has jumped ahead
     >>> older_s([BackupManifest("", None, clock, False, log_time_ms=log) for clock, log in times], 15)

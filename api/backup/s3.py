@@ -39,7 +39,7 @@ CONFIG = Config(
 )
 
 PATIENCE_S = 120.0
-"""How long a request is repeated. boto3 gives up within seconds. Higher: the lease of an instant may end meanwhile."""
+"""How long a request is repeated. boto3 gives up within seconds. Higher: a snapshot's lease may end meanwhile."""
 
 REMOVED_AT_ONCE_MAX = 1000
 """The limit of S3."""
@@ -48,8 +48,8 @@ FIRST_PAUSE_S = 0.25
 PAUSE_S_MAX = 8.0
 
 LONE_FAILURES_MAX = 6
-"""An object is damaged if it can't be read within PATIENCE_S, and so many of the last reads have failed in the way of
-a rotten one, while another object could be read. For a while, a bad network looks the same."""
+"""An object counts as damaged if it can't be read within PATIENCE_S, and this many reads in a row have failed as bit
+rot would while another object could be read. For a while, a bad network looks the same."""
 
 FAILURES = (BotoCoreError, ClientError, HTTPError)
 """While it reads a body, boto3 lets some errors of urllib3 pass, such as those of TLS."""
@@ -69,7 +69,7 @@ class S3Store:
         self._note = note
         self._has_answered = False
         self._damaged: set[str] = set()
-        """A command may read a file several times, and waits for it only once."""
+        """The files found damaged. A command may read a file several times, and waits for it only once."""
         try:
             session = get_session()
             session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
@@ -141,7 +141,7 @@ class S3Store:
                 self._repeated("remove", key.removeprefix(self._prefix), request)
 
     def _removes_at_once(self, keys: list[str]) -> bool:
-        """Some servers lack this request or its checksum. Single requests then succeed, or tell what is wrong."""
+        """Try a bulk delete, which some servers lack. After False, single requests succeed or tell what is wrong."""
         wanted = {"Objects": [{"Key": each} for each in keys], "Quiet": True}
         try:
             return not self._client.delete_objects(Bucket=self._bucket, Delete=wanted).get("Errors")
@@ -208,7 +208,7 @@ class S3Store:
 
 
 def parse_time(text: str) -> datetime:
-    """The parser of boto3 guesses the format, which takes most of the time of a listing."""
+    """Parse a timestamp quickly. The parser of boto3 guesses the format, which takes most of the time of a listing."""
     for parse in (datetime.fromisoformat, parsedate_to_datetime):
         with suppress(ValueError):
             return parse(text)
@@ -232,7 +232,7 @@ def may_pass(error: Exception) -> bool:
 
 
 def may_be_rotten(error: Exception) -> bool:
-    """MinIO answers 503 if the first block of an object has rotted, and breaks the download off at a later one."""
+    """Whether an error may mean bit rot. MinIO answers 503 for a bad first block, and breaks off at a later one."""
     return isinstance(error, BROKEN_DOWNLOADS) or code_of(error) in ("SlowDownRead", "InternalError")
 
 

@@ -1,4 +1,4 @@
-"""Saves the position of a restore in the cluster, and tells positions from the records among which they lie."""
+"""Saves a restore's progress, its *position*, as a record in the cluster, and counts or deletes the other records."""
 
 import secrets
 
@@ -14,9 +14,10 @@ WRITER_BYTES = 16
 
 
 class PositionRecord:
-    """The first `save` takes the record over. Later calls raise RestoreSuperseded if somebody else has changed it.
+    """The record with the position of a restore. A call can be repeated after a RingholdError.
 
-    Whoever did that may have deleted the restored records too. A call can be repeated after a RingholdError.
+    The first `save` takes the record over. Later calls raise RestoreSuperseded if somebody else has changed it, because
+    they may have deleted the restored records too.
     """
 
     def __init__(self, client: Client, target: bytes) -> None:
@@ -51,7 +52,7 @@ class PositionRecord:
                 return
 
     def _version(self) -> int:
-        """0 if there is no record."""
+        """The version of the record, or 0 if there is none."""
         record = self._client.get(self.key, default=None)
         if record is None:
             if self._is_taken and not self._may_be_removed:
@@ -79,7 +80,7 @@ def has_records(client: Client, prefix: bytes) -> bool:
 
 
 def delete_records(client: Client, prefix: bytes) -> None:
-    """Spares the positions under the prefix. A restore of all keys replaces all others, so it spares only its own."""
+    """Delete the records under a prefix, except positions. A restore of all keys spares only its own position."""
     start = prefix
     for key in position_keys(client, prefix) if prefix else [position_key(b"")]:
         if start < key:

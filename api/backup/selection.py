@@ -19,15 +19,15 @@ LOOKED_UP_MAX = 100
 """Keys that are read at a time to learn whether they exist. Their values may be far larger than in the backup."""
 
 TOO_LARGE = (Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
-"""The nodes have lower limits than the defaults, so a batch must be divided."""
+"""The reasons that mean that the nodes have lower limits than the defaults, so that a batch must be divided."""
 
 COPY_VERSION = 1
-"""A version belongs to its key. A copy asks for the lowest, so its partition gives it the next one."""
+"""The version that a record restored under another key asks for. As it is the lowest, the partition gives a new one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreSelection:
-    """The check of a restore and its writes both use it, so that they see the same records."""
+    """Selects and converts records for both the check and the writes of a restore, so that they see the same."""
 
     inventory: BackupInventory
     prefix: bytes
@@ -41,7 +41,7 @@ class RestoreSelection:
 
     @property
     def revisions(self) -> list[int]:
-        """For PrepareRestore."""
+        """The revisions up to which PrepareRestore makes the partitions skip."""
         return [COPY_VERSION] if self.to_prefix else [each.revision for each in self.inventory.segments]
 
     def age_ms(self) -> int:
@@ -49,7 +49,7 @@ class RestoreSelection:
         return time.time_ns() // 1_000_000 - self.inventory.manifest.created_ms
 
     def batches(self, records: Iterable[ArchivedRecord]) -> Iterator[list[ArchivedRecord]]:
-        """The selected records. The position of another restore would pass for an unfinished one in this cluster."""
+        """The selected records, without the progress records of other restores, which would look unfinished here."""
         under_prefix = (each for each in records if each.key.startswith(self.prefix))
         return in_batches(each for each in under_prefix if not position_in(each.key, each.value))
 

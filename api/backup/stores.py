@@ -1,4 +1,4 @@
-"""What backups need of the place that holds them, and a folder as such a place."""
+"""The interface to the place that holds backups, and its implementation for a local directory."""
 
 import errno
 import os
@@ -13,7 +13,7 @@ from .errors import BackupDamaged, DestinationFailed
 
 
 class StoredFile(NamedTuple):
-    """`written_s` is in seconds since the Unix epoch, by the clock of the store."""
+    """A file in a listing. `written_s` is in seconds since the Unix epoch, by the clock of the store."""
 
     name: str
     size: int
@@ -24,19 +24,19 @@ class BackupStore(Protocol):
     """Files named `FOLDER/NAME`. Threads share a store. Its methods raise DestinationFailed, and `str` names it."""
 
     def folders(self) -> list[str]:
-        """The names of all folders; none if the store itself does not exist yet."""
+        """The names of all directories; none if the store itself does not exist yet."""
 
     def is_link(self, folder: str, /) -> bool:
-        """Whether a folder lies elsewhere. It can be read, but not changed."""
+        """Whether a directory is a symbolic link. It can be read, but not changed."""
 
     def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
-        """The files in a folder, with their names in it, if these begin with `prefix`."""
+        """The files in a directory whose names, relative to it, begin with `prefix`."""
 
     def names_after(self, prefix: str, name: str) -> Iterator[str]:
-        """The names above one, in all folders that begin with `prefix`. If they are few, it is one request."""
+        """The names above `name`, in all directories that begin with `prefix`. If they are few, it is one request."""
 
     def now_s(self) -> float:
-        """The time by the clock that gives files theirs."""
+        """The current time by the clock that timestamps the files."""
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
         """At most the first `bytes_max` bytes of a file. None if it does not exist.
@@ -48,7 +48,7 @@ class BackupStore(Protocol):
         """Create or replace a file, atomically and durably."""
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
-        """Remove these files durably if they exist, in any order, and the folder if it is empty then."""
+        """Remove these files durably if they exist, in any order, and the directory if it is empty then."""
 
 
 class FolderStore:

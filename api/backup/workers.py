@@ -1,4 +1,4 @@
-"""Works on several segments side by side, at a limited rate, while the calling thread saves their positions."""
+"""The thread pools of backup commands: rate-limited work on segments (partitions), and parallel file requests."""
 
 import time
 from collections import deque
@@ -16,7 +16,7 @@ SEGMENTS_IN_FLIGHT = 6
 """Higher: more memory, and more load on the nodes at a time. Lower: the command and the nodes wait for each other."""
 
 REQUESTS_IN_FLIGHT = 32
-"""To a destination. Higher: more files in memory. Lower: its latency limits how many small files are read."""
+"""Parallel requests to a destination. Higher: more files in memory. Lower: latency slows reading small files."""
 
 TICK_S = 0.2
 
@@ -47,7 +47,7 @@ def pause_work(seconds: float) -> None:
 
 
 def side_by_side(request: Callable[[Piece], Result], pieces: Iterable[Piece]) -> Iterator[Result]:
-    """As `map`, but it works ahead in threads. An error is raised in the place of its result."""
+    """A `map` that works ahead in threads. An error is raised in the place of its result."""
     is_abandoned = Event()
     running: deque[Future[Result]] = deque()
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT, "destination", ABANDONED.set, (is_abandoned,)) as threads:
@@ -63,7 +63,7 @@ def side_by_side(request: Callable[[Piece], Result], pieces: Iterable[Piece]) ->
 
 
 class SegmentWorkers:
-    """For one `run`."""
+    """Runs work in threads at a limited rate, while the calling thread reports progress. It serves one `run`."""
 
     def __init__(self, bytes_per_s_max: int | None) -> None:
         if bytes_per_s_max is not None and bytes_per_s_max < 1:
@@ -74,7 +74,7 @@ class SegmentWorkers:
         self._paid_until = 0.0
 
     def pace(self, size: int) -> None:
-        """Called by the work for each page or batch. Waits as long as these bytes take at the rate of all threads."""
+        """Wait as long as `size` bytes take at the rate that all threads share. Call it for each page or batch."""
         wait_s = 0.0
         if self._bytes_per_s_max is not None:
             with self._lock:

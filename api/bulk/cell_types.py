@@ -14,7 +14,7 @@ from .errors import InvalidOptions
 ARGUMENT = re.compile(r"(.+?):(text|number|bool|date|datetime)(?::(.*%.*))?", re.DOTALL)
 DIRECTIVE = re.compile(r"%(.?)")
 DIRECTIVES = frozenset("YmbBdHIpMSfz%")
-"""Without %y, whose century is a guess, and %Z, which `strptime` reads and ignores."""
+"""The allowed directives: not %y, whose century is a guess, and not %Z, which `strptime` reads and ignores."""
 
 ADJACENT_NUMBERS = re.compile(r"(?:%[YmdHIMS]){2,}")
 FINER_THAN_MICROSECONDS = re.compile(r"[.,][0-9]{6}0*+[1-9]")
@@ -35,7 +35,7 @@ BOOLS = {"true": True, "false": False, "1": True, "0": False}
 
 
 class UnfitCell(ValueError):
-    """Its text continues a sentence that begins with the cell."""
+    """A cell does not fit its type. The message continues a sentence that begins with the cell."""
 
 
 class ColumnType(NamedTuple):
@@ -47,7 +47,7 @@ class ColumnType(NamedTuple):
 
     @classmethod
     def parse(cls, argument: str) -> Self:
-        """Raises InvalidOptions.
+        """Parse an argument of `--type`. Raises InvalidOptions.
 
         >>> ColumnType.parse("dc:at:datetime:%d/%m/%Y %H:%M")
         ColumnType(column='dc:at', kind='datetime', pattern='%d/%m/%Y %H:%M')
@@ -62,7 +62,7 @@ class ColumnType(NamedTuple):
 
 
 def pattern_problem(kind: str, pattern: str) -> str:
-    """Empty if the format gives a whole date, so that `strptime` invents no part of it."""
+    """What is wrong with a date format, or "". It must give a whole date, so that `strptime` invents no part."""
     letters = [letter for letter in DIRECTIVE.findall(pattern) if letter != "%"]
     used = set(letters)
     if kind not in (TypeName.DATE, TypeName.DATETIME):
@@ -132,7 +132,7 @@ def date_text(text: str, pattern: str | None) -> str:
 
 
 def datetime_text(text: str, pattern: str | None, zone: ZoneInfo | None) -> str:
-    """ISO 8601 with an offset, because a declared index needs one."""
+    """The cell in ISO 8601 with an offset, because a declared index needs one."""
     moment = moment_of(text, pattern)
     if moment.tzinfo is None:
         if zone is None:

@@ -18,7 +18,7 @@ SegmentNumber = Annotated[int, msgspec.Meta(ge=0, le=PARTITIONS_MAX)]
 
 
 class ImportPosition(msgspec.Struct, frozen=True):
-    """Each row up to `line` is either one of the `stored` records or one of the `bad_lines`."""
+    """The progress of an import: each row up to `line` is one of the `stored` records or one of the `bad_lines`."""
 
     line: Count = 0
     stored: Count = 0
@@ -26,10 +26,10 @@ class ImportPosition(msgspec.Struct, frozen=True):
 
 
 class ExportPosition(msgspec.Struct):
-    """The first `size` bytes of the partial file have `records` records.
+    """The progress of an export: the first `size` bytes of the partial file have `records` records.
 
-    They are those of the segments before `next_segment`, of `segments` in all. A segment in `last_keys` is included
-    only up to that key; not at all if it is empty. A consistent export reads them at `instant`.
+    They come from the segments (partitions) before `next_segment`, of `segments` in all. A segment in `last_keys` is
+    included only up to that key; not at all if it is empty. A consistent export reads the snapshot `instant`.
     """
 
     segments: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)]
@@ -51,7 +51,7 @@ class Checkpoint(msgspec.Struct, Generic[Position]):
 
 
 class CheckpointFile(Generic[Position]):
-    """`task` has everything that must not change between a command and its resumption, by a name for messages."""
+    """A checkpoint on disk. `task` has all that must be the same for a resumption, by the names that messages use."""
 
     def __init__(self, *, path: Path, task: Mapping[str, str], kind: type[Position]) -> None:
         self.path = path
@@ -84,7 +84,7 @@ class CheckpointFile(Generic[Position]):
         write_durably(self.path, msgspec.json.encode(Checkpoint(self._task, position)))
 
     def remove(self) -> None:
-        """Raises OSError."""
+        """Remove the file if it exists. Raises OSError."""
         if self.path.exists():
             self.path.unlink(missing_ok=True)
 

@@ -57,7 +57,7 @@ class CsvLines(Iterator[str]):
 
 
 class CsvTable:
-    """The rows of a CSV file as objects with text fields. The number of a row is the number of its first line."""
+    """The rows of a CSV file as objects with string fields. The number of a row is the number of its first line."""
 
     def __init__(self, *, lines: TextLines, layout: FileLayout, warnings: ImportWarnings) -> None:
         self._text = lines
@@ -67,7 +67,7 @@ class CsvTable:
         self._delimiter = DELIMITERS[0]
 
     def rows(self) -> Iterator[Row | BadRow]:
-        """Raises RowError if the file has no header with the required fields."""
+        """The rows below the header. Raises RowError if the file has no header with the required fields."""
         # The limit is global, and the application may need a higher one. CsvLines enforces ours.
         csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
         required = self._layout.required_columns
@@ -79,7 +79,7 @@ class CsvTable:
             yield from self._rows_below(TableColumns(header=header, required=required, warnings=self._warnings))
 
     def _header_width_min(self) -> int:
-        """Reads the first rows, and goes back to the start."""
+        """The least width of a header, judged by the first rows. Reading then goes back to the start."""
         ahead, again = tee(self._text)
         self._lines = CsvLines(ahead)
         width_min = header_width_min(self._leading_rows())
@@ -171,7 +171,7 @@ class CsvTable:
         return []
 
     def _width_problem(self, cells: Sequence[str], columns: TableColumns) -> str:
-        """Empty cells at the end may be missing or extra. But then none may have moved into a column without a name."""
+        """Why a row has the wrong width, or "". Empty cells may be missing or extra after the last named column."""
         if len(cells) >= columns.width and not any(cells[columns.width :]):
             return ""
         expected = columns.width if len(cells) < columns.width else len(columns.names)

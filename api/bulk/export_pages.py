@@ -1,6 +1,6 @@
-"""Reads the records of an export, as they are or at one instant.
+"""Reads the records of an export, either live or from a consistent snapshot (an `instant`).
 
-Each partition is read on its own, so that no node merges pages.
+Each partition, here called a *segment*, is read on its own, so that no node merges pages.
 """
 
 from collections.abc import Callable, Generator, Iterator
@@ -46,7 +46,7 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
 
 
 def instant_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
-    """The `segment_pages` with start <= key < end at the instant of `position`, or at a new one."""
+    """The `segment_pages` with start <= key < end from the snapshot of `position`, or from a new one."""
     from ..backup.continuous.whole_instants import begin_whole_instant
     from ..backup.instants import LeasedInstant, records_in_page
 

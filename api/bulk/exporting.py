@@ -59,14 +59,14 @@ def export_file(
 ) -> ExportCounts:
     """Write all records, or those with a `prefix` or from `start` up to `end`, so that `import_file` restores them.
 
-    The records are in no particular order. They are those of one instant only if the export is `consistent`, which
-    needs the right to back up. `file` is a path, whose suffix says the format, or a binary stream, which gets JSON
-    Lines; `form` overrides both. A regular file is replaced only when the export is complete, and `resume` continues an
-    unfinished one. `on_note` is told where, and `on_progress` of each page.
+    The records are in no particular order. They come from one snapshot only if the export is `consistent`, which needs
+    the backup permission. `file` is a path, whose suffix says the format, or a binary stream, which gets JSON Lines;
+    `form` overrides both. A regular file is replaced only when the export is complete, and `resume` continues an
+    unfinished one. `on_note` is told where it continues, and `on_progress` is called for each page.
 
-    Raises InvalidOptions, OSError, and BulkError if another export writes the file. While a regular file is written,
-    an error of the client becomes ExportStopped, and Ctrl-C ExportInterrupted. At other times they are raised as they
-    are, and a stream then can't be imported without an error.
+    Raises InvalidOptions, OSError, and BulkError if another export writes the file. While a regular file is written, an
+    error of the client becomes ExportStopped, and Ctrl-C ExportInterrupted. At other times they are raised as they are,
+    and a stream then can't be imported without an error.
     """
     start, end = selected_range(keys)
     name = os.fspath(file) if isinstance(file, str | os.PathLike) else STANDARD_STREAM
@@ -116,7 +116,7 @@ def export_file(
 
 
 def selected_range(keys: ExportedKeys) -> tuple[bytes, bytes | None]:
-    """The start and the end. Raises TypeError and InvalidOptions."""
+    """The start and the end of the selected keys. Raises TypeError and InvalidOptions."""
     if keys.keys() - ExportedKeys.__optional_keys__:  # a misspelt prefix would select all records
         raise TypeError(f"export_file() takes `prefix`, `start` and `end`, but got {sorted(keys)}")
     given = {name: to_bytes(name, cast("Text", key)) for name, key in keys.items() if key is not None}
@@ -133,7 +133,7 @@ def is_stream(file: str) -> bool:
 
 
 class ExportEncoding(NamedTuple):
-    """A file consists of the `header` and encoded pages. If there is a `convert`, it makes the final file of that."""
+    """How an export is written: a `header`, then encoded pages. `convert`, if any, turns that into the final file."""
 
     header: bytes
     encode: Callable[[Sequence[Record]], bytes]
@@ -181,7 +181,7 @@ class ExportFile:
     """Writes an export under another name, and renames it when it is complete. Its methods raise OSError."""
 
     def __init__(self, *, path: Path, encoding: ExportEncoding, checkpoint: CheckpointFile[ExportPosition]) -> None:
-        """Raises BulkError if another export writes the same file."""
+        """Open and lock the partial file. Raises BulkError if another export writes the same file."""
         self._path = path
         self._encoding = encoding
         self._checkpoint = checkpoint

@@ -12,7 +12,7 @@ from .layout import Spellings
 from .rows import FieldMissing, ImportWarnings, Row, RowError, quoted_names, similar_name_text
 
 HEADER_ROWS_MAX = 20
-"""The header is among so many rows that are not empty."""
+"""The number of non-empty rows that are searched for the header."""
 
 NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][-0-9.,/: TZ]*")
 
@@ -41,13 +41,13 @@ def find_header(
 
 
 def header_width_min(rows: Iterable[tuple[int, list[str]]]) -> int:
-    """For a table of which no option names a column: half the width of most of its first rows."""
+    """The least width of a header if no option names a column: half the median width of the first rows."""
     widths = [width_of(cells) for _, cells in islice(rows, HEADER_ROWS_MAX)]
     return (median_high(widths) + 1) // 2 if widths else 0
 
 
 def warn_unless_header(header: Sequence[str], warnings: ImportWarnings) -> None:
-    """Where no option names a column, nothing else shows that a file has no header."""
+    """Say what was taken as the header. If no option names a column, nothing else shows that a file has none."""
     if values := list(filter(NUMBER_OR_DATE.fullmatch, header)):
         problem = f"the header has {quoted_names(values[:1])} as a name"
         warnings.add("no header", f"{problem}; if it is a row, it is not imported: put a line of names above it")
@@ -107,7 +107,7 @@ class TableColumns:
     """Makes the rows of a CSV file or a sheet. `width` is the number of cells up to the last one with a name."""
 
     def __init__(self, *, header: Sequence[str], required: Sequence[Spellings], warnings: ImportWarnings) -> None:
-        """Raises RowError like `check_required`."""
+        """Check the header. Raises RowError like `check_required`."""
         check_required(header, required)
         if not required:
             warn_unless_header(header, warnings)
@@ -130,7 +130,7 @@ class TableColumns:
         return True
 
     def row(self, line: int, cells: Sequence[Any]) -> Row:
-        """A column without a name is left out where it is empty. Raises UnicodeEncodeError."""
+        """The row with these cells, without empty ones in unnamed columns. Raises UnicodeEncodeError."""
         fields = dict(zip(self.names, cells, strict=False))
         for name in self._unnamed:
             if fields.get(name) in ("", None):

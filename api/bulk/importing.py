@@ -1,4 +1,4 @@
-"""An import: reads a file from its start or from a checkpoint, and accounts for every line."""
+"""An import: reads a file of any format from its start or from a checkpoint, and accounts for every line."""
 
 import os
 import shutil
@@ -40,7 +40,7 @@ CHECKPOINT_SUFFIX = ".import-state"
 
 
 class ImportCounts(NamedTuple):
-    """Of the `stored` rows of a file, `replaced` were overwritten by a later one."""
+    """The result of `import_file`. Of the `stored` rows, `replaced` were overwritten by a later row."""
 
     stored: int
     replaced: int
@@ -76,7 +76,7 @@ class BadLines:
     fatal: str = ""
     duplicates: int = 0
     advice: str = ""
-    """For lines without a key."""
+    """What to suggest if lines lack a key."""
 
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
@@ -124,7 +124,7 @@ class ImportStop:
 
     @contextmanager
     def storing(self, records: Iterator[NewRecord | BadRow]) -> Iterator[Iterator[NewRecord | BadRow]]:
-        """For the import: the records until the end of the file or a request, which the block stores."""
+        """Used by the import: yields the records until the end of the file or a request, for the block to store."""
 
         def read() -> Iterator[NewRecord | BadRow]:
             while not self.requests:
@@ -194,7 +194,7 @@ class ImportRun:
     def __init__(
         self, *, client: Client, source: BinaryIO, layout: FileLayout, bad_lines_max: int, events: ImportEvents
     ) -> None:
-        """Raises RingholdError."""
+        """Read the topology, and locate the checkpoint. Raises RingholdError."""
         topology = client.admin.topology()
         self._client = client
         self._source = source
@@ -215,7 +215,7 @@ class ImportRun:
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
 
     def run(self, stop: ImportStop, *, resume: bool) -> ImportCounts:
-        """See `import_file`."""
+        """Run the import as `import_file` describes it."""
         if resume:
             if self._checkpoint is None:
                 raise InvalidOptions("--resume needs a regular file")
@@ -259,7 +259,7 @@ class ImportRun:
             self._change_checkpoint(lambda checkpoint: checkpoint.save(self._saved))
 
     def _change_checkpoint(self, change: Callable[[CheckpointFile[ImportPosition]], None]) -> None:
-        """A file in a folder that can't be written is imported without checkpoints."""
+        """Save or remove the checkpoint. If its directory can't be written, the import goes on without one."""
         if self._checkpoint is None:
             return
         try:

@@ -5,14 +5,14 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 NS_PER_S = 10**9
 S_PER_DAY = 86_400
 DAYS_PER_400_YEARS = 146_097
-"""After these the Gregorian calendar repeats."""
+"""The period of the Gregorian calendar."""
 
 FIRST_DAY = date(1970, 1, 1)
 FIRST_MOMENT = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def date_text(days: int) -> str:
-    """The day that is so many days after 1970-01-01. A year that does not have four digits has a sign.
+    """The date `days` after 1970-01-01. A year that does not have four digits has a sign.
 
     >>> date_text(20_484), date_text(-719_163), date_text(3_000_000)
     ('2026-01-31', '0000-12-31', '+10183-09-21')

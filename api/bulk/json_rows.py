@@ -104,7 +104,7 @@ class JsonValues:
         self._line = line
 
     def rows(self) -> Iterator[Row | BadRow]:
-        """Raises RowError at an error in the syntax, after which nothing tells where the next row begins.
+        """The rows of the file. Raises RowError at a syntax error, after which the start of the next row is unknown.
 
         A row has the number of its first line. Checkpoints need distinct numbers, so it is at least that of the
         previous row plus one: the rows of a file with a single line are counted from 1.
@@ -126,7 +126,7 @@ class JsonValues:
             raise RowError("the file ends before the `]` of its array, so it is incomplete")
 
     def _skip_separators(self) -> str:
-        """Returns the character after them; an empty text at the end of the file."""
+        """Skip white space and commas, and return the next character, or "" at the end of the file."""
         while True:
             separators = SEPARATORS.match(self._text, self._at)
             assert separators, "it matches the empty text"

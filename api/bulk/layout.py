@@ -138,7 +138,7 @@ class FileLayout:
 
     @property
     def checkpoint_text(self) -> str:
-        """Identifies a checked layout. Without types it is the text that the checkpoints of 0.2.0 have."""
+        """A string that identifies a checked layout. Without newer options, it is the one in checkpoints of 0.2.0."""
         text = repr(self).replace(", decimal_point=False)", ")")
         text = text.replace(", number_rows=False)", ")")
         return text.replace(", types=(), infer_types=False, nulls=())", ")")

@@ -40,10 +40,10 @@ ABORT_CHECK_INTERVAL_S = 0.2
 
 
 REJECTIONS = (InvalidRequest, DuplicateValue)
-"""These concern only their row, so the import goes on."""
+"""The errors that concern only their row, so that the import goes on."""
 
 SLOW_CLUSTER_REASONS = (Reason.TIMED_OUT, Reason.OVERLOADED, Reason.NO_QUORUM, Reason.LOCKED)
-"""Nothing was applied, and a smaller part may succeed."""
+"""The reasons that mean that nothing was applied, and that a smaller part may succeed."""
 
 FAILURES_MAX = 3
 """How often a row may fail for such a reason. Raising it delays the error if a partition is down."""

@@ -95,7 +95,7 @@ def temporal_cells(array: Any) -> list[Any]:
 
 
 def zone_of(kind: Any) -> tzinfo | None:
-    """A zone that this machine does not know is replaced by UTC, in which the file has the time anyway."""
+    """The zone of a timestamp type, or UTC if this machine does not know it. The file has the time in UTC anyway."""
     try:
         return pa.scalar(0, pa.timestamp("s", kind.tz)).as_py().tzinfo  # type: ignore[no-any-return]
     except (pa.ArrowException, LookupError, ValueError):

@@ -26,7 +26,7 @@ COMPRESSION_RATIO_MAX = 1_000
 """A column that is larger than EXPANDED_BYTES_MAX in a row group may be compressed by this factor."""
 
 LIST_BYTES_MAX = 512 * MIB
-"""The same for the items of a column of lists, at CELL_BYTES each. One row may have them all."""
+"""The size above which that factor also limits a column of lists, at CELL_BYTES an item. One row may have them all."""
 
 MEASURED_ROWS_MAX = 32_768
 CELL_BYTES = 8
@@ -53,9 +53,10 @@ class FileWithoutPages(io.RawIOBase):
 
 
 def check_descriptions(source: BinaryIO, metadata: Any, group: int) -> None:
-    """Raises OSError if the description of a column is damaged.
+    """Check the column metadata of a row group by preparing a read. Raises OSError if it is damaged.
 
-    pyarrow aborts the process if such a description is asked for. It raises an error only when it prepares a read.
+    pyarrow aborts the process if damaged metadata is asked for directly. It raises an error only when it prepares a
+    read.
     """
     pageless = FileWithoutPages(source.seek(0, io.SEEK_END))
     with suppress(PageRequested):

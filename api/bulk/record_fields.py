@@ -21,7 +21,7 @@ from .rows import BadRow, NewRecord, Row
 from .text_lines import BYTE_ORDER_MARK
 
 KNOWN_FIELDS = frozenset({*EXPORT_FIELDS, "indexes", "ttl_s", "version", "create_version", "stale", "behind_ms"})
-"""The last four are in the output of `get` and `scan`. An import ignores them."""
+"""The fields that an import accepts. It ignores the last four, which are in the output of `get` and `scan`."""
 
 BASE64 = "base64"
 CSV_HEADER = b"key,value,indexes,ttl_s,base64\r\n"
@@ -50,7 +50,7 @@ def json_lines(records: Sequence[Record]) -> bytes:
 
 
 def json_lines_for_terminal(records: Sequence[Record]) -> bytes:
-    """The same JSON, with more characters escaped."""
+    """The result of `json_lines`, with the characters escaped that are unsafe on a terminal."""
     return "\n".join(map(escaped_json, json_lines(records).decode().split("\n"))).encode()
 
 

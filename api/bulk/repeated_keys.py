@@ -25,7 +25,7 @@ SAMPLE_KEYS_MAX = 2_000
 
 
 class RepeatedKeys:
-    """If the temporary file can't be used, there is a warning instead of a count."""
+    """Counts repeated keys. If the temporary file can't be used, there is a warning instead of a count."""
 
     def __init__(self, warnings: ImportWarnings) -> None:
         self._warnings = warnings
@@ -84,7 +84,7 @@ class RepeatedKeys:
             del bucket[:]
 
     def _repeats_in(self, bucket: int, removed: Iterable[int]) -> int:
-        """Raises OSError, also that of an earlier write."""
+        """The number of repeated hashes in a bucket. Raises OSError, also that of an earlier write."""
         if self._error is not None:
             raise self._error
         digests = array("Q", self._buckets[bucket])

@@ -27,7 +27,7 @@ _NUMBER = re.compile(rb"[0-9]{%d}" % DIGITS)
 
 
 def numbered_key(number: int) -> bytes:
-    """Without its prefix.
+    """The key of a row, without its prefix.
 
     >>> numbered_key(7)
     b'000000000007'
@@ -38,10 +38,10 @@ def numbered_key(number: int) -> bytes:
 def sparing_others(
     client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow], *, is_resumed: bool
 ) -> Iterator[NewRecord | BadRow]:
-    """The same rows, up to the first that would replace another record. Raises RowError there, and RingholdError.
+    """Yield the rows up to the first that would replace another record. Raises RowError there, and RingholdError.
 
-    A row whose key is free is stored only if it still is, because another import may be running. If records with
-    higher numbers exist, it waits until one of them has turned out to be of this file.
+    A row whose key is free is stored only if it still is, because another import may be running. If records with higher
+    numbers exist, rows are held back until one of those records has turned out to come from this file.
     """
     is_own = is_resumed
     waiting: list[NewRecord | BadRow] = []

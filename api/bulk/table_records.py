@@ -75,7 +75,7 @@ class TableRecords:
         self._lacks_keys = False
 
     def record_of(self, row: Row, number: int = 0) -> NewRecord | BadRow:
-        """Most fields are clean ASCII text. They are taken here, because each further call slows an import down."""
+        """The record for a row. Clean ASCII fields are handled inline, because each further call slows an import."""
         keys, fields = self._layout.keys, row.fields
         try:
             if len(keys) != 1:
@@ -133,13 +133,13 @@ class TableRecords:
             self._warnings.add(f"index {argument}", text)
 
     def _warn_of_nested_rows(self, last: Row) -> None:
-        """Many web services answer with one object around the rows, and pandas writes one by default."""
+        """Warn if the file is one object around the rows, as many web services and pandas write it."""
         if self._last_key == numbered_key(1) and any(isinstance(each, list | dict) for each in last.fields.values()):
             advice = 'if the rows are in a field, import the output of `jq .FIELD`; in pandas, use orient="records"'
             self._warnings.add("nested", f"the file is one row; {advice}")
 
     def _joined_key(self, row: Row) -> bytes:
-        """The separator is escaped in the parts, so that rows with different fields never get the same key."""
+        """The key from several fields. The separator is escaped, so that different fields never give the same key."""
         parts = [self._key_part(row, path) for path in self._layout.keys]
         return KEY_SEPARATOR.join([part.replace(b"%", b"%25").replace(KEY_SEPARATOR, b"%2F") for part in parts])
 

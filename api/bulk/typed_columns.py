@@ -37,14 +37,14 @@ PLAIN_NUMBERS = {
     )
     for mark in ".,"
 }
-"""Programs print small floats as 1.5e-05. Any other exponent may be a code, such as 1E5."""
+"""The inferred numbers, by decimal mark. Small floats are printed as 1.5e-05; other exponents may be codes, as 1E5."""
 
 MAYBE_THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.[0-9]{3}")
 LIKE_A_NUMBER = re.compile(r"\W{0,3}\d[\d.,'\u2019\s]*+(?:[eE][-+]?\d++)?\W{0,3}")
 """What a person would call a number, also with a currency, a percent sign or brackets."""
 
 Cells: TypeAlias = dict[str, int]
-"""The different texts in a column that are not null, each with its first line."""
+"""The distinct strings in a column that are not null, each with its first line."""
 
 
 class TypedColumns:
@@ -62,7 +62,7 @@ class TypedColumns:
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
-        """The same rows. The first ones give the inferred types, or the warning about columns that look numeric."""
+        """Pass the rows on, and use the first ones to infer types, or to warn about columns that look numeric."""
         if self._layout.form is not Format.CSV or not self._layout.is_table:
             return rows
         return chain(self._first_rows(rows), rows)
@@ -90,7 +90,7 @@ class TypedColumns:
         return "." if self._layout.decimal_point or name in self._with_thousands_commas else None
 
     def note_number(self, name: str, text: str) -> None:
-        """Notes what a cell that is read as a number says about the points in its column."""
+        """Notes what a cell that is read as a number says about the dots in its column."""
         if "." not in text or name in self._with_fractions:
             return
         if MAYBE_THOUSANDS.fullmatch(text):
@@ -99,7 +99,7 @@ class TypedColumns:
             self._with_fractions.add(name)
 
     def warn_of_points(self) -> None:
-        """Warns of each column in which all points may separate thousands. Call it after the last row."""
+        """Warns of each column in which all dots may separate thousands. Call it after the last row."""
         for name, text in self._maybe_thousands.items():
             if name not in self._with_fractions and self.decimal_mark(name) is None:
                 verb = "stored" if name in self._types and self._types[name].kind == TypeName.NUMBER else "indexed"
@@ -125,7 +125,7 @@ class TypedColumns:
             raise RowError(f"column {name!r}: {quoted_names([text])} {error}") from error
 
     def _first_rows(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
-        """Rows are held back only if their values depend on later rows, so that a pipe's rows are stored promptly."""
+        """Sample the first rows. They are held back only if they depend on later ones, so a pipe is stored promptly."""
         sample: list[Row | BadRow] = []
         held: list[Row | BadRow] = []
         size = 0

@@ -25,11 +25,11 @@ from .text_lines import LINE_CHARACTERS_MAX, too_long_text
 
 UNPACKED_BYTES_MIN = 16 * MIB
 UNPACKED_RATIO_MAX = 100
-"""A workbook may unpack to so many bytes, or to this multiple of its size. A table unpacks to about 10 times."""
+"""A workbook may unpack to UNPACKED_BYTES_MIN, or to this multiple of its size. A table unpacks to about 10 times."""
 
 TAGS_MIN = 500_000
 TAGS_PER_BYTE_MAX = 5
-"""The same for its XML tags, each of which may take 100 bytes of memory. A table has one or two for each byte."""
+"""The limits on XML tags, each of which may take 100 bytes of memory. A table has one or two for each byte."""
 
 SHEET_ROWS_MAX = 1_048_576
 """The limit of the format. openpyxl would yield each empty row before one with any number."""

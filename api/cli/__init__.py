@@ -1,1 +1,1 @@
-"""The commands of a client, and the frame that all commands share. They need no code of a node."""
+"""The client commands of `ringhold`, and the framework that all commands share. They need no code of a node."""

@@ -64,7 +64,7 @@ def paths_in(value: object, above: str = "") -> Iterator[str]:
 
 @contextmanager
 def warnings_as_notes() -> Iterator[None]:
-    """Prints the warnings of the client at once, so before any confirmation, and without a place in the source."""
+    """Prints the client's warnings at once, so before any confirmation, and without a source location."""
 
     def show(message: Warning | str, *_: object, **__: object) -> None:
         print_note(f"note: {message}")

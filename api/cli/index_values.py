@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def query_value(kind: TypeName | None, argument: str) -> IndexValue:
-    """The value of an argument, which is a text unless it has a type. Raises InvalidRequest."""
+    """The value of an argument, which is a string unless it has a type. Raises InvalidRequest."""
     return UntypedText(os.fsencode(argument)) if kind is None else parse_index_value(kind, argument)
 
 

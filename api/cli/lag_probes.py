@@ -64,7 +64,7 @@ def with_probed_lag(status: ClusterStatus, tls: Tls | None, *, is_gate: bool = F
 
 
 def reason_not_caught_up(address: str, context: ssl.SSLContext | None) -> str:
-    """Empty if the node has caught up, or runs 0.1.0, which has no such check. Raises OSError and HTTPException."""
+    """Ask a node why it has not caught up. Empty if it has, or runs 0.1.0. Raises OSError and HTTPException."""
     host, port = parse_address(address)
     if context is None:
         connection = HTTPConnection(host, port, timeout=PROBE_S_MAX)
@@ -83,7 +83,7 @@ def reason_not_caught_up(address: str, context: ssl.SSLContext | None) -> str:
 
 
 def is_excused(reason: str, name: str, status: ClusterStatus) -> bool:
-    """Replicas that are still moving to a node leave the cluster healthy, and each process is asked separately."""
+    """Whether a lag is harmless: its replicas are still moving there, or belong to a process that is asked itself."""
     if found := REPLICAS_BEHIND.fullmatch(reason):
         return int(found[1]) <= sum(name in move.adding and move.step != "REMOVING" for move in status.moves)
     return OTHER_PROCESS.match(reason) is not None

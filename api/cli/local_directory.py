@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from .._internal.local.directories import DirectoryLease
 
 CREATING_COMMANDS = ("set", "incr", "import", "index create", "backup restore")
-"""All other commands need an existing database, so that a mistyped path is an error."""
+"""The commands that may create a database. All others need an existing one, so that a mistyped path is an error."""
 
 
 class LocalDirectory:

@@ -89,13 +89,13 @@ class ClientOptions(NamedTuple):
         )
 
     def in_directory(self, directory: LocalDirectory, typed: Mapping[str, Any]) -> "ClientOptions":
-        """These options without the environment's, which are meant for a cluster. Raises CommandFailed."""
+        """The options for `--local`, which ignore the environment's connection settings. Raises CommandFailed."""
         for name in sorted(set(CONNECTION_OPTIONS).intersection(typed) - {"local", "token_file"}):
             raise UsageError(f"--local can't be combined with --{name.replace('_', '-')}")
         return self._replace(directory=directory, token_file=typed.get("token_file"))
 
     def in_shell(self, typed: Mapping[str, Any]) -> "ClientOptions":
-        """These options of a shell, with those that were typed for one of its commands. Raises CommandFailed."""
+        """The shell's options, overridden by those typed for one of its commands. Raises CommandFailed."""
         if self.local and "local" in typed and os.path.realpath(typed["local"]) == os.path.realpath(self.local):
             typed = {name: value for name, value in typed.items() if name != "local"}  # a suggested command has it
         for name in set(CONNECTION_OPTIONS).intersection(typed):
@@ -109,7 +109,7 @@ class ClientOptions(NamedTuple):
 
 
 def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
-    """Raises InvalidRequest."""
+    """The addresses of the endpoints. Raises InvalidRequest."""
     return parse_endpoints([each for each in settings.endpoints.split(",") if each.strip()] or settings.endpoints)
 
 

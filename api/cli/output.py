@@ -132,7 +132,7 @@ def is_cut(value: bytes) -> bool:
 
 
 def readable_start(value: bytes) -> str:
-    """Longer than PRINTABLE_LENGTH_MAX, unless it stands for the whole value."""
+    """A value as text or as a bytes literal. It is longer than PRINTABLE_LENGTH_MAX unless it is complete."""
     text = value.decode(errors="replace")
     return text if text.isprintable() and "\ufffd" not in text else repr(value[:PRINTABLE_LENGTH_MAX])
 

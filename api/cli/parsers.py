@@ -14,7 +14,7 @@ PANEL = "Common options"
 
 
 class SharedOption(NamedTuple):
-    """The help of a group shows the `summary`, that of a command the `details` if there are any."""
+    """The help of a common option. A group shows the `summary`, and a command the `details` if there are any."""
 
     metavar: str
     summary: str
@@ -91,7 +91,7 @@ class CommandGroup(TyperGroup):
 
 
 def prepare_help(command: Any, ctx: Any) -> None:
-    """Typer shows `<bool>` next to a flag as if it took a value, and aligns columns before text is escaped."""
+    """Fix two flaws in Typer's help: it shows `<bool>` next to flags, and aligns columns before text is escaped."""
     for parameter in command.get_params(ctx):
         if getattr(parameter, "is_flag", False):
             parameter.metavar = ""
@@ -152,7 +152,7 @@ def has_output(command: object, form: str) -> bool:
 
 
 def checked_output(ctx: typer.Context, form: str) -> str:
-    """Other commands refuse CSV before they change anything."""
+    """Refuse `-o csv` for a command that lacks it, before that command changes anything."""
     if not has_output(ctx.command, form):
         raise typer.BadParameter("csv is for `query` and `aggregate`; use table, json or plain")
     return form

@@ -1,4 +1,4 @@
-"""The commands as one program, and `shell`, which runs the others.
+"""Combines the commands into one command line, and defines `shell`, which runs the others.
 
 Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/reference/cli.md.
 """
@@ -42,7 +42,7 @@ CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2
 
 
 class Program:
-    """The commands of a client, followed in the help by `further` ones."""
+    """The `ringhold` command line: the client commands, followed in the help by `further` ones."""
 
     def __init__(self, *further: typer.Typer) -> None:
         shell = Commands(records.PANEL)

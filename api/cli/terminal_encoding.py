@@ -14,7 +14,7 @@ LOOKALIKES = {"…": "...", "→": "->", "–": "-", "—": "-", "×": "x", "≤
 
 
 def escape_unencodable(error: UnicodeError) -> tuple[str, int]:
-    r"""Unlike `backslashreplace`, this never writes `\xNN`, which stands for a byte in all our output."""
+    r"""The codec error handler. Unlike `backslashreplace`, it never writes `\xNN`, which means a byte in our output."""
     assert isinstance(error, UnicodeEncodeError)
     signs = error.object[error.start : error.end]
     escapes = (f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}" for code in map(ord, signs))
@@ -32,7 +32,7 @@ def escape_in_streams() -> None:
 
 
 def as_shown(text: str) -> str:
-    """A text as stdout will show it. Tables need this before they measure their columns."""
+    """A string as stdout will show it. Tables need this before they measure their columns."""
     if getattr(sys.stdout, "errors", None) != HANDLER:
         return text
     return text.encode(sys.stdout.encoding, HANDLER).decode(sys.stdout.encoding)

@@ -22,7 +22,7 @@ from .output import OutputView
 from .words import QUOTED, split_words, unquoted
 
 SECTIONS = ("compares", "success", "failure")
-"""Each ends with an empty line."""
+"""The sections of a transaction, each of which ends with an empty line."""
 
 HEADING = re.compile(r"(compares|success|failure)(?: requests(?: \([a-z, ]*\))?)?:")
 """The prompts of `etcdctl txn --interactive`."""
@@ -72,7 +72,7 @@ class TransactionParts:
 
 
 def parse_transaction(text: bytes, verbs: Mapping[str, Verb]) -> TransactionParts:
-    """Raises UsageError, with the number of the line."""
+    """Parse the three sections. Raises UsageError, with the number of the line."""
     parts, section = TransactionParts(), 0
     for number, content in enumerate(text.split(b"\n"), 1):
         line = os.fsdecode(content.strip())
@@ -130,7 +130,7 @@ def parse_comparison(line: str) -> Comparison:
 
 
 def parse_relation(key: bytes, path: str, operator: Operator, text: str) -> CompareNumber | CompareField:
-    """The operand is JSON, so that "5" and 5 differ as they do in the record. Raises InvalidRequest."""
+    """A comparison with a JSON operand, so that "5" and 5 differ as they do in the record. Raises InvalidRequest."""
     to_bytes("the path", path)
     check_relation(path, OPERATOR_SIGNS[operator], os.fsencode(text))
     operand = json.loads(text, parse_int=Decimal, parse_float=Decimal)

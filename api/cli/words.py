@@ -51,7 +51,7 @@ def split_last_word(line: str) -> tuple[str, str]:
 
 
 def unquoted(text: str) -> str:
-    """What a text that matches QUOTED stands for. Raises CommandFailed."""
+    """The content of a string that matches QUOTED. Raises CommandFailed."""
     if text.startswith("'"):
         return text[1:-1]
     return os.fsdecode(ESCAPE.sub(bytes_of_escape, os.fsencode(text.removeprefix("$")[1:-1])))

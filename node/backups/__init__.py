@@ -1,1 +1,1 @@
-"""The instants that backups read, and restoring. See docs/internals/backup.md."""
+"""The node's side of backups: consistent snapshots, journals and restores. See docs/internals/backup.md."""

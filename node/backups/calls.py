@@ -21,14 +21,14 @@ Handlers: TypeAlias = Mapping[str, Callable[[Request], Awaitable[Reply]]]
 
 
 class BackupPeers:
-    """`handlers` serve the requests to this node, by their field in `Request.body`."""
+    """Calls any node, including this one, whose `handlers` are named by their field in `Request.body`."""
 
     def __init__(self, router: Router, handlers: Handlers) -> None:
         self.router = router
         self.handlers = handlers
 
     async def call(self, node: str, group: int, request: Request, timeout_s: float) -> Reply:
-        """One attempt. Raises the errors of router/failures.py."""
+        """Send a request to a node once. Raises the errors of router/failures.py."""
         if node == self.router.node_id:
             request.timeout_ms = max(1, int(timeout_s * 1000))
             return await self.handlers[request.WhichOneof("body") or ""](request)
@@ -37,14 +37,14 @@ class BackupPeers:
     async def ask_leader(
         self, group: int, instant: bytes, deadline: float, command: BackupCommand | None = None
     ) -> tuple[str, BackupReply]:
-        """The leader of a group, and what it keeps after it has logged the command. Raises RingholdError."""
+        """Have a group's leader log the command, if any. Returns the leader and its reply. Raises RingholdError."""
         asked = BackupRequest(group=group, instant=instant)
         if command is not None:
             asked.command = command.SerializeToString()
         return await self.send_to_leader(asked, deadline)
 
     async def send_to_leader(self, asked: BackupRequest, deadline: float) -> tuple[str, BackupReply]:
-        """As `ask_leader`, for any request."""
+        """Send a request to the leader of its group, with retries. Returns the leader and its reply."""
         router, group = self.router, asked.group
 
         async def local(timeout_s: float) -> tuple[str, BackupReply]:
@@ -91,7 +91,7 @@ def mode_in(reply: BackupReply) -> ClusterMode:
 
 
 def decode_reply(kind: type[Decoded], encoded: bytes) -> Decoded:
-    """Raises RequestLost, so that another attempt is made."""
+    """Decode a part of a reply. Raises RequestLost, so that another attempt is made."""
     try:
         return kind.FromString(encoded)
     except DecodeError as error:

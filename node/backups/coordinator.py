@@ -1,7 +1,8 @@
-"""Takes an instant of the whole cluster (P17). Any gateway can do it.
+"""Takes a consistent snapshot (an `instant`) of the whole cluster (P17). Any gateway can do it.
 
-An attempt holds all groups. When every leader has answered, all are held at once, and that moment is the instant. Each
-leader then logs a marker if its hold is unbroken. docs/internals/backup.md says why this needs no clock.
+An attempt *holds* all groups: each leader logs a *barrier* and delays later writes. When every leader has answered, all
+are held at once, and that moment is the snapshot. Each leader then logs a *marker* if its hold is unbroken.
+docs/internals/backup.md says why this needs no clock.
 """
 
 import asyncio
@@ -35,9 +36,9 @@ COMMITS_PER_HOLD = 3
 
 @dataclass(frozen=True, slots=True)
 class WantedInstant:
-    """With `kept_from`, which has an interval by the group of each partition, it is a point.
+    """A request for a snapshot, or for a restore point if `kept_from` has a journal interval for each group.
 
-    `id` is then that of the journal. Otherwise it is that of the request, to which each attempt adds random bytes.
+    For a restore point, `id` is the journal's. Otherwise it is the request's, to which each attempt adds random bytes.
     """
 
     id: bytes
@@ -46,7 +47,7 @@ class WantedInstant:
     kept_from: Mapping[int, int] | None = None
 
     def check_possible(self, group: int, reply: BackupReply) -> None:
-        """Raises RingholdError."""
+        """Raises RingholdError if the group has lost the journal, or has no room for another snapshot or journal."""
         if self.kept_from is not None:
             if group != SYSTEM_GROUP and not keeps_interval(reply, self.kept_from[group]):
                 raise journal_lost(group)
@@ -69,17 +70,17 @@ def journal_lost(group: int) -> RingholdError:
 
 
 class InstantCoordinator:
-    """Its methods raise RingholdError."""
+    """Takes and ends snapshots, and logs commands in all partitions. Its methods raise RingholdError."""
 
     def __init__(self, *, context: NodeContext, peers: BackupPeers, hold_s_max: float) -> None:
         self._context = context
         self._peers = peers
         self._hold_s_max = hold_s_max
         self._commit_s = 0.0
-        """How long the slowest leader took for the last barriers. A client's next attempt, or point, begins with it."""
+        """How long the slowest leader took for the last barriers. The next snapshot starts from this estimate."""
 
     async def begin(self, wanted: WantedInstant, deadline: float) -> BeginInstantResponse:
-        """The markers of an attempt replace those of the earlier ones. If all fail, they are removed."""
+        """Take a snapshot. The markers of an attempt replace those of earlier ones. If all fail, they are removed."""
         context, failures = self._context, 0
         attempted: list[bytes] = []
         try:
@@ -139,11 +140,11 @@ class InstantCoordinator:
             await asyncio.gather(*map(log, commands))
 
     def _lacks_time(self, deadline: float) -> bool:
-        """For a barrier and a marker."""
+        """Whether the deadline is too near for two commits: a barrier and a marker."""
         return self._context.clock.now() + 2 * self._commit_s > deadline
 
     def _stretch_after(self, failures: int, deadline: float) -> int:
-        """For `HoldRequest.stretch`. It also grows if commits vary so much that the measured time was not enough."""
+        """The factor by which holds are lengthened for slow commits. It doubles with each failure after the first."""
         measured = max(1, ceil(COMMITS_PER_HOLD * self._commit_s / self._hold_s_max))
         until_deadline = max(1, int((deadline - self._context.clock.now()) / self._hold_s_max))
         return min(STRETCH_MAX, until_deadline, measured << max(0, failures - 1))
@@ -167,7 +168,7 @@ class InstantCoordinator:
         return led
 
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
-        """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""
+        """Hold all groups, and return each node's answer. If one fails, the others are released. Raises PEER_ERRORS."""
         holds: dict[str, HoldReply] = {}
         attempt = self._context.rng.getrandbits(63) if stretch > UNRENEWED_STRETCH_MAX else 0
         failed = asyncio.Event()
@@ -198,7 +199,7 @@ class InstantCoordinator:
         return holds
 
     async def _renew(self, led: Mapping[str, Sequence[int]], attempt: int, failed: asyncio.Event) -> None:
-        """Each round waits for all leaders. So if one of them is silent, the holds of the others end too."""
+        """Renew long holds. Each round waits for all leaders, so if one is silent, the holds of the others end too."""
 
         async def renew(node: str) -> None:
             request = Request(hold=HoldRequest(attempt=attempt))

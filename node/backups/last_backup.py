@@ -1,4 +1,4 @@
-"""The last completed backup and the last points, which the system group stores."""
+"""Reports the last completed backup and the last restore points, which the system group stores."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable
@@ -16,7 +16,7 @@ from ..statemachine.journals import is_kept
 
 
 def last_backup(groups: Groups) -> tuple[int, CompletedBackup]:
-    """The backup that the local replica of the system group knows, after the index of its entry; 0 if there is none."""
+    """The log index and the description of the last backup that the local replica knows. The index is 0 for none."""
     if not groups.is_healthy(SYSTEM_GROUP):
         return 0, CompletedBackup()
     last = groups.state_machine(SYSTEM_GROUP).state.last_backup
@@ -26,7 +26,7 @@ def last_backup(groups: Groups) -> tuple[int, CompletedBackup]:
 
 
 def newest_backup(descriptions: Iterable[DescribeReply]) -> CompletedBackup | None:
-    """The one that was recorded last, whatever the clocks of the clients said."""
+    """The backup that was recorded last, whatever the clocks of the clients said."""
     newest = max(descriptions, key=lambda each: each.last_backup_index, default=DescribeReply())
     try:
         return CompletedBackup.FromString(newest.last_backup) if newest.last_backup_index else None
@@ -35,7 +35,7 @@ def newest_backup(descriptions: Iterable[DescribeReply]) -> CompletedBackup | No
 
 
 def last_points(groups: Groups) -> ContinuousBackup:
-    """Empty unless this node leads the system group. A follower may still take a promoted cluster for a standby."""
+    """The last restore points, if this node leads the system group. A follower may not know of a promotion yet."""
     if SYSTEM_GROUP not in groups.led_groups:
         return ContinuousBackup()
     state = groups.state_machine(SYSTEM_GROUP).state
@@ -57,7 +57,7 @@ def slots_in(state: GroupState) -> list[Slot]:
 
 
 def journal_bytes(states: Iterable[GroupState]) -> dict[str, int]:
-    """See `DescribeReply.journal_bytes`."""
+    """The bytes that these groups keep for each journal, by its id in hex."""
     sizes = Counter[str]()
     for state in states:
         for journal in filter(is_kept, state.journals):

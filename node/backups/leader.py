@@ -1,6 +1,7 @@
 """What the leader of a group does for backups: it holds the group, logs markers and other commands, and answers.
 
-The methods raise the errors of router/failures.py. Each gets a request of another node, or the same of this one.
+A *hold* delays a group's writes, and a *marker* is the log entry at which the group keeps a snapshot; see
+coordinator.py. The methods serve requests from any node, this one included, and raise the errors of router/failures.py.
 """
 
 import asyncio
@@ -41,16 +42,16 @@ from .last_backup import slots_in
 from .pages import after_damage
 
 HOLD_S_MAX = 0.2
-"""It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
+"""The usual limit of a hold, before scaling by the timeouts. With a late timer, a write still waits at most 250 ms."""
 
 STRETCH_MAX = 300
-"""A hold must outlast a commit, so a gateway may ask for one that is so many times as long."""
+"""A hold must outlast a commit, so a gateway may ask for one that is up to this many times as long."""
 
 UNRENEWED_STRETCH_MAX = 9
-"""A longer hold needs renewals, so a node that dies delays writes by no more. Version 0.3.0 grants no longer one."""
+"""A hold that is stretched more needs renewals, which bounds the delay if a node dies. 0.3.0 grants no longer hold."""
 
 COMMITTED_PARTS_MAX = 32_768
-"""In the reply of one node, so that it fits into a frame."""
+"""The most transaction parts in the reply of one node, so that it fits into a frame."""
 
 AWAITED_S_MAX = 120.0
 
@@ -182,7 +183,7 @@ class BackupLeader:
         return Reply(backup=reply)
 
     def _checked(self, command: bytes) -> bytes:
-        """A command that a replica can't read would stop it (P11)."""
+        """Check a command's form and feature level. One that a replica can't read would stop that replica (P11)."""
         try:
             parsed = parse_backup_command(command)
         except UnknownCommand as error:
@@ -201,7 +202,7 @@ class BackupLeader:
         return self._proposals.propose(group, command, self._groups.log_time_ms(group))
 
     def _committed_parts(self, groups: Sequence[int]) -> list[bytes]:
-        """The parts with records that the decisions of held groups commit. They belong to the instant."""
+        """The transaction parts with records that the decisions of held groups commit. They belong to the snapshot."""
         committed = [
             CommittedPart(group=part.group, id=part.id, fate=decision.fate).SerializeToString()
             for group in groups
@@ -269,7 +270,7 @@ def point_in(marker: Applied) -> PartitionAtInstant:
 
 @asynccontextmanager
 async def answered_within(seconds: float) -> AsyncIterator[None]:
-    """Raises RequestLost, so that the sender tries again."""
+    """Turn a timeout or a lost leadership into RequestLost, so that the sender tries again."""
     try:
         async with asyncio.timeout(seconds):
             yield
@@ -278,7 +279,7 @@ async def answered_within(seconds: float) -> AsyncIterator[None]:
 
 
 def committed_by_group(encoded: Sequence[bytes]) -> dict[int, list[CommittedPart]]:
-    """Raises RingholdError if one can't be decoded."""
+    """Decode committed transaction parts, by their group. Raises RingholdError."""
     by_group: dict[int, list[CommittedPart]] = {}
     try:
         for part in map(CommittedPart.FromString, encoded):

@@ -1,4 +1,4 @@
-"""Reads the pages of instants and journals from the replicas of this node, in short steps that yield to others."""
+"""Reads the pages of backup snapshots and journals from this node's replicas, in short steps that yield to others."""
 
 from functools import partial
 
@@ -23,14 +23,14 @@ PAGE_S_MAX = 0.25
 """A page ends with the step that reaches one of these, so that a throttled replica still answers in time."""
 
 LOOP_SHARE = 1 / 3
-"""Of the event loop's time. Raising it speeds up a backup that the nodes limit, and delays more commands."""
+"""The fraction of the event loop's time for reading. Higher: faster backups, and more delayed commands."""
 
 READERS_MAX = 16
 """Pages that a node reads at a time. They share one throttle, so more would only wait for longer."""
 
 
 class InstantPages:
-    """It has the limit on bytes that snapshots have, and slows down if commands suffer."""
+    """Reads pages within the rate limit of snapshot transfers, and slows down if commands suffer."""
 
     def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, pacer: Pacer) -> None:
         self._engine = context.engine
@@ -44,7 +44,7 @@ class InstantPages:
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:
-        """`read` for another node."""
+        """Read a page for another node."""
         try:
             request = ReadInstantRequest.FromString(sent.instant_page.request)
         except DecodeError as error:
@@ -53,9 +53,9 @@ class InstantPages:
         return Reply(instant_page=InstantPageReply(page=(await self.read(request, interval)).SerializeToString()))
 
     async def read(self, request: ReadInstantRequest, interval: int | None = None) -> ReadInstantResponse:
-        """A page of the instant, or of an interval of its journal.
+        """A page of the snapshot, or of an interval of its journal.
 
-        Raises NotLeader if the replica does not have that: only a leader can tell that it is lost.
+        Raises NotLeader if the replica does not keep it: only a leader can tell that it is lost.
         """
         throttle = self._throttle if interval is None else self._journal_throttle
         if self._readers >= READERS_MAX:

@@ -75,7 +75,7 @@ class Restoring:
         return response
 
     def _checked(self, record: BackupRecord) -> StoredRecord:
-        """Raises InvalidRequest."""
+        """The record to store. Raises InvalidRequest if it exceeds a limit or has impossible versions."""
         limits, value, version, create_version = self._limits, record.value, record.version, record.create_version
         limits.check_key(record.key)
         limits.check_value(value)
@@ -99,7 +99,7 @@ def count_results(
     user: Permissions | None,
     response: RestoreRecordsResponse,
 ) -> None:
-    """Raises RingholdError if the command was not applied, or the restore was not prepared."""
+    """Add a command's results to `response`. Raises RingholdError if it was not applied, or no restore was prepared."""
     restored = 0
     results = applied_outcome(applied, command.operation_count).results[-len(part) :]
     for (record, _), result in zip(part, results, strict=True):

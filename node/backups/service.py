@@ -1,4 +1,4 @@
-"""The service Backups: takes, reads and ends instants and journals, and restores records. Any gateway serves it."""
+"""The Backups service, which any gateway serves: consistent snapshots (`instants`), journals, modes and restores."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -70,7 +70,7 @@ class BackupService:
         self._restoring = Restoring(submitter=gateway.submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
-        """For the table of `PeerService`."""
+        """The handlers for other nodes' requests, which `PeerService` adds to its table."""
         return {kind: in_task(handler) for kind, handler in self._peers.handlers.items()}
 
     async def begin(
@@ -81,7 +81,7 @@ class BackupService:
         *,
         refusal_of: Callable[[pb2.BeginInstantResponse], RingholdError | None] = lambda _: None,
     ) -> pb2.BeginInstantResponse:
-        """`refusal_of` says why the caller can't use the instant. That is then ended, since the caller lacks its id."""
+        """Take a snapshot. If `refusal_of` returns an error, the snapshot is ended, since the caller lacks its id."""
         lease_ms = checked_lease(request.lease_ms)
         if len(request.request_id) != REQUEST_BYTES:
             raise invalid(
@@ -121,7 +121,7 @@ class BackupService:
     async def _read_page(
         self, request: pb2.ReadInstantRequest, interval: int | None, deadline: float
     ) -> pb2.ReadInstantResponse:
-        """Any replica that keeps the page has the same records, so it needs no leader while one of them answers."""
+        """Read a page from any replica that keeps it. All have the same records, so the leader is only a fallback."""
         for key in filter(None, (request.after, request.prefix)):
             self._context.settings.limits.check_key(key)
         if request.partition >= (partitions := self._enabled_topology().partitions):
@@ -154,7 +154,7 @@ class BackupService:
         return await router.call_leader(group, deadline, lambda _: read_from(router.node_id), read_from_leader)
 
     def _replicas_to_read(self, group: int) -> list[str]:
-        """Those that can be reached: this node's, then the followers, in an order that spreads groups among them."""
+        """The reachable replicas: this node's, the followers in an order that spreads the load, and the leader."""
         leader, replicas = self._router.pick_target(group), self._router.leader_cache.replicas(group)
         followers = [node for node in replicas if node != leader]
         first = group % len(followers) if followers else 0
@@ -248,8 +248,9 @@ class BackupService:
         *,
         check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.PrepareRestoreResponse:
-        """With as many partitions as the backup, keys stay in theirs. So a cluster skips nothing for its own.
+        """Make each partition skip the versions that the records of a backup may have.
 
+        With as many partitions as the backup, keys stay in theirs, so a cluster skips nothing for its own backup.
         `check_indexes` can refuse a restore, but not one that has begun, which would then stay unfinished.
         """
         revisions = request.revisions
@@ -277,14 +278,14 @@ class BackupService:
         *,
         check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.RestoreRecordsResponse:
-        """`check_indexes` can refuse the check with which a restore begins, and so the restore."""
+        """Write a batch of records. `check_indexes` can refuse the dry run with which a restore begins."""
         topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.standby_step else BACKUPS_LEVEL)
         if request.check_only and check_indexes is not None:
             check_indexes(await self._read_catalog(deadline))
         return await self._restoring.restore(request, topology, user, deadline)
 
     def _enabled_topology(self, level: int = BACKUPS_LEVEL) -> Topology:
-        """Raises Unsupported below the feature level."""
+        """The current topology. Raises Unsupported if its feature level is below `level`."""
         topology = self._context.topology_store.topology
         if topology.feature_level < level:
             raise not_enabled(level, topology.feature_level)
@@ -307,7 +308,7 @@ class ClusterModes:
         return mode_in(reply)
 
     async def change(self, wanted: ClusterMode, topology: Topology, deadline: float) -> int:
-        """Returns the number of records without a TTL."""
+        """Change the mode everywhere, and return the number of records without a TTL."""
         wanted.DiscardUnknownFields()
         mode = GroupMode.FromString(wanted.SerializeToString())
         brief, mode.brief_position = mode.brief_position, b""
@@ -336,7 +337,7 @@ class ClusterModes:
         return min(NUMBER_MAX, sum(each.lasting_keys for each in replies))
 
     async def advance(self, wanted: ClusterMode, topology: Topology, deadline: float) -> int:
-        """As `change`. It is not audited, so it must neither make a standby nor end one."""
+        """Change a standby's mode like `change`. This is not audited, so it must neither make a standby nor end one."""
         if wanted.kind != ClusterMode.KIND_STANDBY:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, "only ChangeMode can end a standby")
         present = await self.read(deadline)

@@ -17,11 +17,11 @@ from ..storage.keyspace import row_key
 
 ROWS_MAX = 64
 BYTES_MAX = 256 * KIB
-"""For all partitions of a node together, because users may store anything under the prefix (P12)."""
+"""The scan limits for all partitions of a node together, because users may store anything under the prefix (P12)."""
 
 
 def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[UnfinishedRestore]:
-    """The restores whose positions are in the partitions that this node leads."""
+    """The restores whose progress records are in the partitions that this node leads."""
     rows_left = ROWS_MAX
     bytes_left = BYTES_MAX
     for group in led:
@@ -39,6 +39,6 @@ def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[Unf
 
 
 async def has_unfinished_restore(gateway: Gateway, deadline: float) -> bool:
-    """In any partition. Raises the errors of a scan."""
+    """Whether any partition has the progress record of a restore. Raises the errors of a scan."""
     page = await gateway.scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX), deadline)
     return any(position_in(each.key, each.value) for each in page.records)

@@ -1,1 +1,1 @@
-"""Continuous backups: their points, the archiver that writes them, and the standby that applies them."""
+"""Continuous backups: their restore points, the archiver that writes them, and the standby that applies them."""

@@ -1,4 +1,7 @@
-"""Reads the changes that lead to a point, many files at a time, and checks that each point fits the next."""
+"""Reads the changes that lead to a restore point, many files at a time, and checks that each point fits the next.
+
+A *marker* is a number that orders the snapshots of one cluster. A *series* is a directory of restore points.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -16,14 +19,14 @@ from .timeline import Series
 
 
 class Walk(NamedTuple):
-    """So many `points` were added, of which `first` is the oldest."""
+    """The number of restore points whose changes were added, and the oldest of them."""
 
     points: int
     first: BackupPoint
 
 
 def changes_since(destination: BackupDestination, last: BackupPoint, name: str, marker: int, spool: Spool) -> None:
-    """Add the changes from the point with this name and marker to a later one. Raises BackupError.
+    """Add the changes from the restore point with this name and marker up to `last`. Raises BackupError.
 
     The marker alone would also fit a point of another history.
     """
@@ -32,14 +35,14 @@ def changes_since(destination: BackupDestination, last: BackupPoint, name: str, 
 
 
 class ChangesReader:
-    """It need not list the `known` series again. Its methods raise BackupError."""
+    """Reads changes into a spool, reusing the listings of the `known` series. Its methods raise BackupError."""
 
     def __init__(self, destination: BackupDestination, known: Mapping[str, Series]) -> None:
         self._destination = destination
         self._known = known
 
     def add(self, last: BackupPoint, marker: int, spool: Spool) -> Walk:
-        """Add all changes from an instant to a point, series by series, the newest first."""
+        """Add all changes from the snapshot at `marker` up to `last`, series by series, the newest first."""
         count = 0
         while True:
             walk = self._add_series(last, marker, spool)
@@ -54,7 +57,7 @@ class ChangesReader:
             check_is_previous(last, walk.first)
 
     def check(self, points: Iterable[PointId]) -> None:
-        """Read the own files of each point, which `add` skips where it finds merged ones."""
+        """Read each restore point's own change files, which `add` skips where a series has merged changes."""
         for _ in self._changes(side_by_side(self._read, points)):
             pass
 

@@ -1,4 +1,4 @@
-"""Which changes give a standby the users, roles and tokens of its source, beside its own."""
+"""Plans the changes that give a standby the users, roles and tokens of its source, in addition to its own."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -10,7 +10,7 @@ from .modes import CopiedAccess
 
 
 class AccessPlan(NamedTuple):
-    """The rules are valid after each of the `operations`. In the end the standby has `copied` from its source."""
+    """The `operations` to apply, each of which leaves the rules valid, and what the standby has `copied` after them."""
 
     operations: list[AccessOperation]
     copied: CopiedAccess
@@ -18,9 +18,10 @@ class AccessPlan(NamedTuple):
 
 
 def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, caller: str) -> AccessPlan:
-    """What was `copied` follows the source, except for the user `caller`, who must not be locked out.
+    """Plan how everything that was `copied` follows the source, except for `caller`, who must not be locked out.
 
-    Two different users or roles of one name are not merged, because the tokens of one would get the other's rights.
+    Two different users or roles of one name are not merged, because the tokens of one would get the other's
+    permissions.
     """
     if source.users and not caller:
         problem = "the source has users, which are not copied until the standby has an administrator of its own"
@@ -67,13 +68,13 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
 
 
 def tokens_beyond(source: AccessRules, present: AccessList) -> list[TokenDescription]:
-    """Those that are valid in the standby, and that the source lacks."""
+    """The tokens that are valid in the standby, and that the source lacks."""
     known = {each.id for each in source.tokens}
     return [each for each in present.tokens if each.id not in known and not 0 < each.expires_at_ms <= now_ms()]
 
 
 def own_access(source: AccessRules, present: AccessList, caller: str) -> list[str]:
-    """The users and tokens that only a standby has, and keeps. If it was the source once, they may be revoked ones.
+    """The users and tokens that only the standby has, and keeps. A former source may have revoked ones among them.
 
     The user `caller` is left out, and its token if it has only one.
     """
@@ -85,7 +86,7 @@ def own_access(source: AccessRules, present: AccessList, caller: str) -> list[st
 
 
 def note_own_access(client: Client, source: AccessRules, note: Callable[[str], object]) -> None:
-    """Raises RingholdError."""
+    """Warn about the users and tokens that only the standby has. Raises RingholdError."""
     if source.users and (own := own_access(source, client.admin.list_access(), client.whoami().user)):
         note(
             f"warning: this cluster keeps {', '.join(own)}, which the source lacks. If the source has revoked one, run "
@@ -94,7 +95,7 @@ def note_own_access(client: Client, source: AccessRules, note: Callable[[str], o
 
 
 def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:
-    """For a cluster that has handed its users to its source by a move, and gets them back as they are now."""
+    """Treats all access rules as copied, for a cluster that handed its users over in a move and now gets them back."""
     return CopiedAccess(
         frozenset(each.name for each in present.users),
         frozenset(each.name for each in present.roles) - {ADMIN_ROLE.name},

@@ -1,7 +1,7 @@
 """Gives a standby the declared indexes of its source.
 
-It gets an index when that is ready in the source. All records of the point fit it then (P15), which those of an
-earlier point need not. So indexes are dropped before the records of a point are written, and created afterwards.
+The standby gets an index once it is ready in the source. All records of that restore point fit the index (P15), but
+those of an earlier one need not. So indexes are dropped before the records are written, and created afterwards.
 """
 
 from collections.abc import Callable, Iterable
@@ -30,7 +30,7 @@ def digest_of(indexes: Iterable[ArchivedIndex | DeclaredIndex]) -> bytes:
 
 
 class CopiedIndexes:
-    """Its methods raise RingholdError."""
+    """Creates and drops the indexes of a standby. Its methods raise RingholdError."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class CopiedIndexes:
         self._note = note
         self._while_in_charge = while_in_charge
         self._failed: dict[ArchivedIndex, str] = {}
-        """These are built only once by each process, or the standby would do little else."""
+        """Why each failed index has failed. A process builds it only once, or the standby would do little else."""
 
     def drop_others(self, point: BackupPoint) -> None:
         wanted = set(map(definition_of, ready_indexes(point)))
@@ -55,14 +55,14 @@ class CopiedIndexes:
                 self._while_in_charge(partial(self._client.drop_index, index.name))
 
     def drop_unique_on(self, key: bytes) -> None:
-        """A build claims the values of one index at a time, so it takes a record that is too much for a write."""
+        """Drop the unique indexes on a key. Built again one by one, they accept more values than one write can."""
         for index in self._call(self._client.list_indexes):
             if index.unique and key.startswith(index.prefix):
                 self._note(f"building index {index.name!r} again, because it rejects {format_key(key)}")
                 self._while_in_charge(partial(self._client.drop_index, index.name))
 
     def create_missing(self, wanted: Iterable[ArchivedIndex]) -> list[str]:
-        """Returns why some are missing. It waits for unique ones, whose build would fail on half of the next point."""
+        """Create missing indexes, and return the problems. Unique ones are awaited: half a restore point fails them."""
         states = {each.name: each.state for each in self._call(self._client.list_indexes)}
         problems = []
         for index in wanted:

@@ -1,6 +1,8 @@
-"""Follows a cluster: takes a point from time to time, and stores the records that have changed since the last one.
+"""The archiver: takes a restore point from time to time, and stores the records that have changed since the last one.
 
-It keeps nothing but its files, so any process on any machine can continue. See docs/internals/backup.md.
+A *base* backup starts a *journal*, in which each partition keeps its changed records. Each restore point ends an
+*interval* of the journal. If the journal is lost, there is a *gap*, and a new base is made. The archiver keeps nothing
+but its files, so any process on any machine can continue. See docs/internals/backup.md.
 """
 
 import dataclasses
@@ -49,13 +51,13 @@ LAG_S_MAX = 3600.0
 """The longest lease that nodes give."""
 
 MODE_POLL_S = 0.5
-"""How soon a frozen cluster gets its last point, whose time is part of the pause of a move."""
+"""How soon a frozen cluster gets its last restore point. This delay is part of the write pause of a move."""
 
 FROZEN_EVERY_S_MAX = 10.0
-"""A repeated freeze waits for a point with the users and indexes that have changed since the first."""
+"""The longest interval while frozen. A repeated freeze waits for a restore point with the current users and indexes."""
 
 SWITCH_S = 30.0
-"""For so long after a freeze, each poll takes a point: writers wait while `promote --ticket` waits for a new one."""
+"""How long after a freeze each poll takes a restore point: writers wait while `promote --ticket` needs a new one."""
 
 NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
 
@@ -82,7 +84,7 @@ class FollowOptions:
 
 
 class Stored(NamedTuple):
-    """The last instant of a journal that the destination has: the `point`, or else the `base`."""
+    """The newest snapshot of a journal that the destination has: the restore `point`, or else the `base` backup."""
 
     cluster_id: str
     base: str
@@ -94,7 +96,7 @@ class Stored(NamedTuple):
     segments: Sequence[PointSegment]
 
     def time_at(self, taken: BeginInstantResponse) -> int:
-        """Its time, plus the log time up to a later instant. That knows no steps, and stands still without a leader."""
+        """Estimates the time of a later snapshot by log time, which never jumps, and stands still without a leader."""
         pairs = zip(taken.partitions, self.segments, strict=True)
         return self.created_ms + max(now.log_time_ms - then.clock_ms for now, then in pairs)
 
@@ -137,7 +139,7 @@ def follow_cluster(
 
 
 def last_stored(destination: BackupDestination) -> Stored | None:
-    """Raises BackupError."""
+    """The newest stored snapshot that an archiver can continue from, if any. Raises BackupError."""
     has_later_backup = False
     for state in reversed(TimelineReader(destination).timeline.states):
         if state.backup and state.backup.journal:
@@ -178,13 +180,13 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
 
 
 def is_taken_over(destination: BackupDestination, stored: Stored) -> bool:
-    """Whether another cluster has made the newest backup, with `--new-cluster`. No later point would be restored."""
+    """Whether another cluster has made the newest backup, with `--new-cluster`. Later restore points are useless."""
     newest = next((each for each in readable_manifests(destination) if each.origin), None)
     return newest is not None and has_replaced(newest, stored.cluster_id, stored.base)
 
 
 class Archiver:
-    """Its methods raise BackupError and RingholdError."""
+    """Stores one restore point after another. Its methods raise BackupError and RingholdError."""
 
     def __init__(
         self, *, client: Client, destination: BackupDestination, options: FollowOptions, events: BackupEvents
@@ -200,19 +202,19 @@ class Archiver:
         self._mode_at_start = ClusterMode()
         self._series: SeriesWriter | None = None
         self._series_id = ""
-        """The last series that it has begun, also if that has ended."""
+        """The last series that this archiver has begun, even if that series has ended."""
         self._renew_at = inf
         self._is_clock_behind = False
         self._reading = ClockReading(now_ms(), 0, monotonic_ms())
         self._inherited: list[Stored] = []
-        """What it has found since its last point. Another process may have given those their times, before a step."""
+        """The snapshots found since this archiver's last restore point. Their times may be from before a clock step."""
 
     def is_frozen_since(self, point: BackupPoint) -> bool:
         mode = self._patience.call(self._calls.mode)
         return mode.kind == ClusterMode.KIND_FROZEN and mode.step != point.frozen_step
 
     def store_point(self, stop: Event | None = None) -> BackupPoint:
-        """Returns when the point is durable. If the cluster lacks the changes since the last one, a backup is made."""
+        """Take a restore point and store it durably. If the cluster has lost the changes, a backup is made first."""
         self._check_is_only_one()
         stored = self._stored or self._find_start(lost=None)
         if self._stored is None:
@@ -228,7 +230,7 @@ class Archiver:
         return point
 
     def _warn_of_shared_slot(self, journal: bytes) -> None:
-        """It is no error, because a new destination may replace a lost one."""
+        """Warn if other backups have used the slot. That is no error: a new destination may replace a lost one."""
         if self._patience.call(is_slot_of_another, self._client, self._destination, self._slot, journal):
             self._events.note(
                 f"warning: the slot {self._slot} was used by other backups. If those are still followed, choose "
@@ -236,7 +238,7 @@ class Archiver:
             )
 
     def _warn_of_late_clock(self) -> None:
-        """Log time stands still while the cluster is down, so only another clock shows a step during an outage."""
+        """Compare the clock with the destination's. Log time stops in an outage, and shows no clock step there."""
         with suppress(DestinationFailed):  # points need no date from it, and their writes report any other fault
             behind_ms = 1000 * self._destination.store.now_s() - now_ms()  # in this order, a delay looks like no step
             if behind_ms > BEHIND_STORE_MS_MAX:
@@ -247,7 +249,7 @@ class Archiver:
                 )
 
     def _can_be_restored(self, point: BackupPoint) -> bool:
-        """Asked once for each series. Without it, a lost file would make all points useless until the next backup."""
+        """Check once per series that no earlier file is lost, which would spoil all points until the next backup."""
         name = PointId.parse(point.name)
         if name.number or point.previous is None:
             return True
@@ -267,7 +269,7 @@ class Archiver:
             raise FollowerSuperseded(f"another cluster is backed up to {self._destination} now, so this has stopped")
 
     def _find_start(self, *, lost: Stored | None, stop: Event | None = None) -> Stored:
-        """The instant to continue from. An archiver that is just being replaced may have stored one after `lost`."""
+        """The snapshot to continue from. An archiver that is being replaced may have stored one after `lost`."""
         call = self._patience.call
         note = self._events.note
         mode = call(self._calls.mode)
@@ -313,7 +315,7 @@ class Archiver:
         return stored if stored.cluster_id == self._patience.call(self._client.admin.topology).cluster_id else None
 
     def _pause_after_gap(self, lost: Stored, stop: Event) -> None:
-        """A freeze ends it, because writers then wait for the next point."""
+        """Back off if gaps follow each other. A freeze ends the pause, because writers then wait for the archiver."""
         bases_ms = [each.created_ms for each in readable_manifests(self._destination) if each.journal]
         if not (pause_s := pause_after_gap_s(bases_ms, lost.created_ms)):
             return
@@ -359,7 +361,7 @@ class Archiver:
         return begun is not None and bool(begun.journal)
 
     def _point_after(self, stored: Stored) -> BackupPoint | None:
-        """None if the journal does not lead on from there."""
+        """Take and store the restore point after `stored`. None if the journal does not continue from there."""
         series, self._series = self._series, None  # after a failure it may have a part of a point
         # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
         if series is None or series.is_full:
@@ -456,13 +458,13 @@ def monotonic_ms() -> float:
 
 
 def continues(taken: BeginInstantResponse, stored: Stored) -> bool:
-    """A partition that has lost a change lacks its interval too. One that was idle shows only by its marker."""
+    """Whether `taken` is later than `stored`. After a rollback, an idle partition differs only in its marker."""
     pairs = zip(taken.partitions, stored.segments, strict=True)
     return taken.partitions[0].marker > stored.marker and all(now.revision >= then.revision for now, then in pairs)
 
 
 def witnessed_since(taken: BeginInstantResponse, marker: int) -> tuple[bytes, ...]:
-    """The disks of the nodes may have been copied at different times, so every partition must have had an instant."""
+    """The tags of the snapshots since `marker` that every partition remembers: disk copies may differ in age."""
     everywhere = set.intersection(*({each.tag for each in partition.witnessed} for partition in taken.partitions))
     return tuple(each.tag for each in taken.partitions[0].witnessed if each.marker > marker and each.tag in everywhere)
 

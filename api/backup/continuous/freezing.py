@@ -1,4 +1,4 @@
-"""Stops the writes of a cluster for a planned move, and lets them go on again."""
+"""Freezes a cluster for a planned move, so that it refuses writes, and unfreezes it."""
 
 import time
 
@@ -23,9 +23,9 @@ from .tickets import FreezeTicket, SourceTime
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
-"""If a point is so late, the archiver has probably stopped, and writes would pause in vain."""
+"""If a restore point is this late, the archiver has probably stopped, and writes would pause in vain."""
 SLOT_WAIT_S = 5.0
-"""An archiver tells the cluster of its slot just after it has stored its first point."""
+"""How long to wait for the slot, which an archiver registers just after it has stored its first restore point."""
 LEADER_WAIT_S = 10.0
 
 HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
@@ -94,7 +94,7 @@ def read_source_time(client: Client) -> SourceTime:
 
 
 def check_has_slot(client: Client, cluster_id: str, destination: BackupDestination, wait_s: float) -> None:
-    """After `follow --stop` the last point may be recent, but writes would pause in vain."""
+    """Check that the cluster is still followed. After `follow --stop`, the last restore point may be recent."""
     give_up_at = time.monotonic() + wait_s
     while lacks_slot(client, newest_point_of(cluster_id, destination).journal):
         if time.monotonic() >= give_up_at:
@@ -103,7 +103,7 @@ def check_has_slot(client: Client, cluster_id: str, destination: BackupDestinati
 
 
 def has_present_rules(point: BackupPoint, client: Client) -> bool:
-    """Whether a point has the users, indexes and quotas of the cluster, which can change while that is frozen."""
+    """Whether a restore point has the current users, indexes and quotas, which can change in a frozen cluster."""
     indexes = [each for each in client.list_indexes() if each.state != "DROPPING"]
     quotas = point.access.quotas
     return (

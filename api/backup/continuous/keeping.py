@@ -74,7 +74,7 @@ def keep_standby(
 
 
 def may_go_on(client: Client, standby: Standby, patience: Patience, stop: Event) -> bool:
-    """Whether this process is still in charge. It first lets a backup or an export take its instant."""
+    """Whether this process is still in charge. It first waits while a backup or an export takes its snapshot."""
     give_up_at = time.monotonic() + BEGIN_TIMEOUT_S
     while (state := patience.call(client.admin.backups.state)).mode.step == standby.mode.step:
         if not state.is_whole_point_awaited or time.monotonic() >= give_up_at or stop.wait(MODE_POLL_S):
@@ -83,7 +83,7 @@ def may_go_on(client: Client, standby: Standby, patience: Patience, stop: Event)
 
 
 def first_point(destination: BackupDestination, events: BackupEvents, stop: Event) -> BackupPoint:
-    """The newest one. It waits for an archiver that is still making its first backup."""
+    """The newest restore point. Waits for an archiver that is still making its first backup."""
     if next(newest_points(destination), None) is None:
         manifests = (each.manifest(BEGUN) or each.manifest() for each in destination.backups()[-1:])
         if any(each and each.journal for each in manifests):
@@ -105,7 +105,7 @@ def begin_standby(
     options: RestoreOptions,
     events: BackupEvents,
 ) -> Standby:
-    """Check the cluster and the files, take the cluster over, and bring it to the point."""
+    """Check the cluster and the files, take the cluster over, and bring it to the restore point."""
     call = patience.call
     mode = call(client.admin.backups.mode)
     cluster_id = call(client.admin.topology).cluster_id
@@ -150,7 +150,7 @@ def with_first_rules(
     options: RestoreOptions,
     events: BackupEvents,
 ) -> StandbyPosition:
-    """A new standby keeps its users and quotas, unless a move has handed them to its source."""
+    """The position of a new standby. Its users and quotas count as its own, unless a move gave them to its source."""
     if move is not None and point.access.has_moved_quotas:
         position = position.with_quotas(present_quotas(client))
     if options.with_users:
@@ -171,7 +171,7 @@ def note_if_ttls_run(client: Client, position: StandbyPosition, events: BackupEv
 
 
 def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:
-    """The move to the source of a point, if the cluster has been frozen ever since. Then that has all its writes."""
+    """The move from this cluster to the source, if this one has been frozen since. The source then has all writes."""
     move = point.moved_from
     if move is None or mode.kind != ClusterMode.KIND_FROZEN:
         return None
@@ -181,7 +181,7 @@ def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> P
 def position_to_continue(
     mode: ClusterMode, point: BackupPoint, options: RestoreOptions, *, goes_back: bool
 ) -> StandbyPosition:
-    """A supervisor may start the command again after a promotion, with --overwrite. That must not undo it."""
+    """The position to start from. A restart after a promotion is refused, even with --overwrite."""
     position = position_of(mode)
     if position is not None and mode.kind != ClusterMode.KIND_STANDBY and not goes_back:
         raise WrongMode(

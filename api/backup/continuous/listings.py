@@ -1,4 +1,8 @@
-"""Reads what the timeline is computed from. A month has too many files to list, so it lists only those that matter."""
+"""Lists the backups and series of a destination, from which timeline.py computes what can be restored.
+
+A month of restore points has too many files to list. So only the *head* file of each series is read at first, and a
+series is listed when a question depends on it.
+"""
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -16,9 +20,10 @@ from .timeline import Base, Choice, Listing, Series, Timeline, timeline_of
 
 
 class TimelineReader:
-    """The `timeline` of a destination, which gets more exact as series are listed. Its methods raise BackupError.
+    """Keeps the `timeline` of a destination, which gets more exact as series are listed. Raises BackupError.
 
-    It begins with all manifests, or with `backups`, all heads, and the files of each series that no other continues.
+    It starts from the given `backups` or all manifests, all heads, and the files of each series that no other
+    continues.
     """
 
     def __init__(self, destination: BackupDestination, backups: Sequence[BackupManifest] | None = None) -> None:
@@ -33,18 +38,18 @@ class TimelineReader:
         self.timeline = self.timeline_with(backups)
 
     def timeline_with(self, backups: Sequence[BackupManifest]) -> Timeline:
-        """As if the destination had only these backups."""
+        """The timeline that the destination would have with only these backups."""
         series = list(self.series.values())
         return timeline_of(Listing(place=str(self.destination), backups=backups, series=series, markers=self._markers))
 
     def list_files(self, ids: Iterable[str]) -> bool:
-        """Returns whether any of these series was not listed before."""
+        """List the files of these series. Returns whether any of them was not listed before."""
         if has_listed := self._list(ids):
             self.timeline = self.timeline_with(self._backups)
         return has_listed
 
     def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> Choice:
-        """As `Timeline.choose`."""
+        """The last state up to a time, after listing the series around that time. See `Timeline.choose`."""
         self.list_around(at_ms)
         earlier = [each.point for each in self.timeline.states if each.point and each.created_ms <= at_ms]
         if earlier:
@@ -52,7 +57,7 @@ class TimelineReader:
         return self.timeline.choose(at_ms, backup_id, only_points=only_points)
 
     def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
-        """As `Timeline.bases_of`. All files from the first of them to the point exist."""
+        """The backups from which a restore point can be restored, the best first. No file after the best is missing."""
         self.list_files([point.series])
         self.read_marker(point)
         first = self.timeline.bases_of(point, backup_id)[0].series
@@ -60,7 +65,7 @@ class TimelineReader:
         return self.timeline.bases_of(point, backup_id)
 
     def points_after(self, backup_id: str) -> list[PointId]:
-        """As `Timeline.points_after`."""
+        """The restore points between a backup and the next backup."""
         states = self.timeline.states[self.timeline.position_of(backup_id) :]
         ids = [each.point.series for each in states if each.point]
         # The next backup may lie within the series after them.
@@ -71,7 +76,7 @@ class TimelineReader:
         return [each.point for each in self.timeline.points_after(backup_id) if each.point]
 
     def read_marker(self, point: PointId) -> None:
-        """It places the backups without a witness more exactly than their times."""
+        """Read a restore point's marker, which places backups that no head names more exactly than their times do."""
         if point not in self._markers:
             with suppress(BackupDamaged, WrongBackupKey):  # raised again if the point is needed
                 self._markers[point] = point_named(self.destination, point.name).read().marker
@@ -82,13 +87,13 @@ class TimelineReader:
             pass
 
     def _ends(self) -> list[str]:
-        """The series whose last points no later head tells."""
+        """The series whose last restore point is not named by a later head."""
         heads = [each.head for each in self.series.values() if each.head and (each.points or not each.is_listed)]
         continued = {PointId.parse(each.previous).series for each in heads if each.previous}
         return [each.id for each in self.series.values() if each.id not in continued or not each.head]
 
     def _series_around(self, at_ms: int) -> set[str]:
-        """Wherever the times of points pass this one, and where they fall."""
+        """The series in which the times of restore points cross `at_ms` or go backwards."""
         points = [each.point for each in self.timeline.states if each.point]
         ids = {each.series for each in points[:1] if each.created_ms >= at_ms}
         for earlier, later in pairwise(points):

@@ -1,4 +1,8 @@
-"""The mode of a cluster from the side of a client, with the position that a standby keeps in it."""
+"""Reads and builds the cluster mode (normal, frozen or standby) on the client side.
+
+Each change of the mode raises its *step*. A standby also stores its progress there, as a *position* that is opaque to
+the nodes. Every partition keeps a *brief* position, which survives the loss of the system group.
+"""
 
 import secrets
 from collections.abc import Iterable
@@ -16,7 +20,7 @@ from .points import BackupPoint, PlannedMove
 
 
 class WholePoint(msgspec.Struct, frozen=True):
-    """A point that a standby has received whole. See BackupPoint; `lasting` is the sum of its segments."""
+    """A restore point that a standby has applied completely. See BackupPoint; `lasting` is the sum of its segments."""
 
     name: str
     journal: bytes
@@ -27,7 +31,7 @@ class WholePoint(msgspec.Struct, frozen=True):
     indexes_digest: bytes
     unready: tuple[str, ...]
     has_quotas: bool = False
-    """Whether the standby has got those of the source, which a node or a command of version 0.3.0 prevents."""
+    """Whether the standby has the source's quotas. A node or a command of version 0.3.0 prevents that."""
 
 
 class CopiedAccess(msgspec.Struct, frozen=True):
@@ -37,13 +41,13 @@ class CopiedAccess(msgspec.Struct, frozen=True):
     roles: frozenset[str] = frozenset()
     tokens: frozenset[str] = frozenset()
     spared_tokens: frozenset[str] = frozenset()
-    """Those of the user who goes back. One of them is in use, so they are only reported if the source lacks them."""
+    """The tokens of the user who reverses a move. One is in use, so they are reported instead of revoked."""
 
 
 class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How far the cluster `cluster_id` has followed the cluster `source_id`. It outlasts the promotion.
 
-    Only its methods make another one. `source_id` is empty if `ringhold recover` has lost it.
+    New positions are made only by the methods below. `source_id` is empty if `ringhold recover` has lost it.
     """
 
     source_id: str
@@ -51,28 +55,28 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     ttl: TtlMode = "remaining"
     with_users: bool = True
     whole: WholePoint | None = None
-    """None if nothing is known of its records, so that all must be compared."""
+    """The last restore point applied completely. None if the records are unknown, so that all must be compared."""
     has_later_records: bool = False
-    """Whether some records are those of later points than `whole`, up to `reached_marker`."""
+    """Whether some records come from restore points after `whole`, up to `reached_marker`."""
     reached_marker: Amount = 0
-    """That of the last point that it has begun. It outlasts `whole`, so that no earlier destination undoes records."""
+    """The marker of the last restore point begun. It outlasts `whole`, so that no older destination undoes records."""
     reached_ms: Amount = 0
     revision_floor: Amount = 0
     access: CopiedAccess = CopiedAccess()
     has_copied_users: bool = False
     problems: tuple[str, ...] = ()
-    """Why its indexes, users or quotas are not those of the source."""
+    """Why the standby's indexes, users or quotas differ from the source's."""
     is_promoting: bool = False
     quotas: frozenset[bytes] = frozenset()
-    """The prefixes of those that it has from its source."""
+    """The prefixes of the quotas that were copied from the source."""
 
     @property
     def exact_point(self) -> WholePoint | None:
-        """The point whose records it has, and no others."""
+        """The restore point whose records the standby has exactly, if any."""
         return None if self.has_later_records else self.whole
 
     def in_cluster(self, cluster_id: str) -> Self:
-        """`ringhold recover` changes the id, and may have lost records."""
+        """The position for this cluster id. `ringhold recover` changes the id, and may have lost records."""
         if cluster_id == self.cluster_id:
             return self
         return replace(self, cluster_id=cluster_id, whole=None, revision_floor=0)
@@ -107,16 +111,16 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         return replace(self, is_promoting=True)
 
     def staying(self) -> Self:
-        """After a promotion has failed."""
+        """The position after a promotion has failed."""
         return replace(self, is_promoting=False)
 
     def promoted(self, problems: Iterable[str]) -> Self:
-        """Without its lists, because each archiver of the cluster will read the mode twice a second."""
+        """The position after a promotion. It has no lists, because archivers will read the mode twice a second."""
         lists_dropped = replace(self, access=CopiedAccess(), quotas=frozenset())
         return replace(lists_dropped, whole=self.exact_point, problems=tuple(problems))
 
     def in_brief(self) -> "StandbyPosition":
-        """What must outlast the loss of the system group, so that no earlier point undoes records."""
+        """The fields that must outlast the loss of the system group, so that no older point undoes records."""
         return StandbyPosition(
             source_id=self.source_id,
             cluster_id="",
@@ -132,7 +136,7 @@ UNKNOWN_POSITION = StandbyPosition(source_id="", cluster_id="")
 
 
 def position_of(mode: ClusterMode) -> StandbyPosition | None:
-    """None if the cluster has never been a standby. Raises RestoreRefused."""
+    """The position in a mode. None if the cluster has never been a standby. Raises RestoreRefused."""
     if not mode.position:
         return UNKNOWN_POSITION if mode.kind == ClusterMode.KIND_STANDBY else None
     position = decode_position(mode.position)
@@ -149,7 +153,7 @@ def decode_position(encoded: bytes) -> StandbyPosition:
 
 
 def moved_from(mode: ClusterMode) -> PlannedMove | None:
-    """See `BackupPoint.moved_from`."""
+    """The planned move that has led to this cluster, if any."""
     position = position_of(mode)
     if position is None or position.whole is None or not position.whole.frozen_step:
         return None
@@ -157,13 +161,13 @@ def moved_from(mode: ClusterMode) -> PlannedMove | None:
 
 
 def has_moved_quotas(mode: ClusterMode) -> bool:
-    """See `ArchivedAccess.has_moved_quotas`."""
+    """Whether that move has copied the quotas of the old cluster."""
     position = position_of(mode)
     return bool(position and position.whole and position.whole.has_quotas)
 
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:
-    """Without a position, the present one stays."""
+    """A mode with the next step. It keeps the present position unless another is given."""
     mode = ClusterMode(
         kind=kind,
         step=present.step + 1,

@@ -1,4 +1,4 @@
-"""The times by which people name points. No order depends on them (P7)."""
+"""Parses and formats the times by which users name restore points. No order depends on these times (P7)."""
 
 import re
 import time
@@ -11,14 +11,14 @@ from ..errors import InvalidBackupOptions
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LATEST_MS = TIME_MS_MAX
 AHEAD_S_MAX = 60.0
-"""Room for clocks that differ. A later time has a wrong day or zone, and would restore the very mistake."""
+"""The allowed clock skew. A later time has a wrong day or zone, and would restore the mistake that is to be undone."""
 
 MOMENT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)", re.ASCII)
-"""Python would also read `14.30` as 14:00:00.3."""
+"""The accepted forms. Python alone would also read `14.30` as 14:00:00.3."""
 
 
 def parse_moment(text: str) -> datetime | Literal["latest"]:
-    """Without a zone, a wrong guess would restore another hour. Raises InvalidBackupOptions.
+    """Parse `--at`. It needs a zone, since a wrong guess would restore another hour. Raises InvalidBackupOptions.
 
     >>> [time_text(time_ms_of(parse_moment(each))) for each in ("2026-01-31 14:30+01:00", "2026-01-31 13:30:00 UTC")]
     ['2026-01-31T13:30:00.000Z', '2026-01-31T13:30:00.000Z']
@@ -36,7 +36,7 @@ def parse_moment(text: str) -> datetime | Literal["latest"]:
 
 
 def time_ms_of(at: object) -> int:
-    """Raises InvalidBackupOptions."""
+    """The Unix time in ms of a datetime with a zone, or LATEST_MS for "latest". Raises InvalidBackupOptions."""
     if at == "latest":
         return LATEST_MS
     if not isinstance(at, datetime) or at.utcoffset() is None:
@@ -47,5 +47,5 @@ def time_ms_of(at: object) -> int:
 
 
 def time_text(time_ms: int) -> str:
-    """As `--at` takes it."""
+    """A time in the form that `--at` takes."""
     return (EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")

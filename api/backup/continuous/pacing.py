@@ -1,4 +1,4 @@
-"""The archiver's rules of time: what time a point gets, and how long it waits after a gap."""
+"""The archiver's timing rules: which time a restore point gets if the clock steps, and how long to wait after a gap."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -6,13 +6,13 @@ from typing import NamedTuple
 from ..._internal.backoff import longest_pause_s
 
 BEHIND_MS_MAX = 500
-"""A clock that is further behind the times of the points gets a warning."""
+"""A clock that is further behind the times of the restore points gets a warning."""
 
 BEHIND_STORE_MS_MAX = 2_000
-"""The same for a clock that is behind that of the destination, which may tell only whole seconds."""
+"""A clock that is further behind the destination's gets a warning. A destination may report only whole seconds."""
 
 STEP_MS_MAX = 3_600_000
-"""Beyond this the clock is believed. Otherwise one that was once years ahead would spoil all later times."""
+"""A larger step back is believed. Otherwise a clock that was once years ahead would spoil all later times."""
 
 SLEW = 0.99
 """Times that are ahead of the clock advance at this rate, so that it catches up."""
@@ -23,14 +23,14 @@ GAP_PAUSE_S_MAX = 3600.0
 
 
 class ClockReading(NamedTuple):
-    """The clock, the time that a point has got for it, and the monotonic clock right after that."""
+    """The wall clock, the time that a restore point was given for it, and the monotonic clock right after that."""
 
     clock_ms: int
     given_ms: int
     monotonic_ms: float
 
     def earliest_at(self, monotonic_ms: float) -> int:
-        """A time above all that the clock has shown since, however small a step back it has made.
+        """A time that is not below anything the wall clock has shown since, even if it has stepped back.
 
         >>> [ClockReading(1_000, given_ms, 0).earliest_at(10_000) for given_ms in (1_000, 4_000)]
         [11000, 13900]
@@ -40,9 +40,9 @@ class ClockReading(NamedTuple):
 
 
 def time_of_point(clock_ms: int, earliest_ms: Iterable[int]) -> int:
-    """Times do not fall with the clock, or `--at` would give writes that began after its time.
+    """The time to give a restore point. It ignores a step back of the clock, or `--at` would include later writes.
 
-    `earliest_ms` are what the clock would show without a step, by several witnesses.
+    `earliest_ms` has several estimates of what the clock would show without a step.
 
     >>> [time_of_point(clock_ms, [5_000_001, 5_010_000]) for clock_ms in (5_010_003, 4_980_000, 1_000)]
     [5010003, 5010000, 1000]
@@ -51,9 +51,10 @@ def time_of_point(clock_ms: int, earliest_ms: Iterable[int]) -> int:
 
 
 def pause_after_gap_s(bases_ms: list[int], last_ms: int) -> float:
-    """The cause of a gap, such as a full disk, may end each new journal at once, and each backup reads all records.
+    """How long to wait before the backup after a gap. The pause grows with the number of recent gaps.
 
-    The archiver has made backups at `bases_ms`, and its last point at `last_ms`. So a restart does not forget them.
+    The cause of a gap, such as a full disk, may end each new journal at once, and each backup reads all records. The
+    times of the backups (`bases_ms`) and of the last restore point (`last_ms`) are stored, so they survive a restart.
 
     >>> [pause_after_gap_s([0] * count, 2_000) for count in (1, 2, 3, 20)]
     [0.0, 28.0, 58.0, 3598.0]

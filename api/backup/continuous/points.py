@@ -1,6 +1,7 @@
 """The names and the contents of the files of a continuous backup. docs/internals/formats.md specifies them.
 
-Every later release must read what this one writes (P14).
+A *series* is a directory with a *head* file, restore points, and their change files. A *marker* is a number that orders
+the snapshots of one cluster. Every later release must read what this one writes (P14).
 """
 
 import re
@@ -32,11 +33,11 @@ from ..errors import BackupDamaged
 OWN_FILE = re.compile(rf"({SERIES_HEAD}|{POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
 
 MERGED_CHUNK = 999_999_999
-"""The file of changes with this number has the net effect of a series up to its point. Version 0.3.0 prunes it too."""
+"""The number of the change file with the net effect of a series up to its point. Version 0.3.0 prunes it too."""
 
 
 class PointId(NamedTuple):
-    """What the name of a point says."""
+    """The parsed name of a restore point. `chunks` is the number of its change files."""
 
     series: str
     number: int
@@ -45,7 +46,7 @@ class PointId(NamedTuple):
 
     @classmethod
     def parse(cls, name: str) -> "PointId":
-        """Raises BackupDamaged."""
+        """Parse the name of a restore point. Raises BackupDamaged."""
         found = POINT_NAME.fullmatch(name)
         if found is None:
             raise BackupDamaged(f"{name!r} is not the name of a restore point")
@@ -57,19 +58,19 @@ class PointId(NamedTuple):
 
 
 def points_among(series_id: str, names: Iterable[str]) -> list[PointId]:
-    """The oldest first."""
+    """The restore points among the file names of a series, the oldest first."""
     return sorted(PointId(series_id, *map(int, each.groups())) for each in map(POINT_FILE.fullmatch, names) if each)
 
 
 class SeriesSummary(NamedTuple):
-    """The time of the first point of a series, and the bytes of its files."""
+    """The time of the first restore point of a series, and the bytes of the series' files."""
 
     first_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
     size: Amount
 
 
 class SeriesHead(msgspec.Struct, frozen=True):
-    """What can be known of a series without the key. The fields are those of its first point."""
+    """The header of a series, readable without the key. The fields are those of its first restore point."""
 
     cluster_id: str
     base: BackupId
@@ -77,15 +78,15 @@ class SeriesHead(msgspec.Struct, frozen=True):
     previous: PointName | None
     since: Amount
     witnessed: tuple[bytes, ...] | None = None
-    """The instants that all partitions have had since `since`. Version 0.3.0 omits the fields from here on."""
+    """The tags of the snapshots after `since` that all partitions remember. 0.3.0 omits the fields from here on."""
     key_id: bytes = b""
     steps_back: bool = False
-    """Its time is before that of `previous`."""
+    """Whether the time of the first restore point is before that of `previous`."""
     before: SeriesSummary | None = None
-    """Of the series of `previous`, if the same process has written that."""
+    """The summary of the series of `previous`, if the same process has written that series."""
 
     def begins_with(self, backup: BackupManifest) -> bool:
-        """Whether the first point is known to continue a backup."""
+        """Whether the first restore point is known to continue a backup."""
         return (backup.id == self.base and self.previous is None) or backup.instant in (self.witnessed or ())
 
     def may_contain(self, backup: BackupManifest) -> bool:
@@ -95,7 +96,7 @@ class SeriesHead(msgspec.Struct, frozen=True):
 
 
 class PointSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """As BackupSegment. It has `lasting` records without a TTL, and its journal continues with `interval`."""
+    """A partition at a restore point. It has `lasting` records without a TTL; its journal continues at `interval`."""
 
     clock_ms: Amount
     revision: Amount
@@ -112,9 +113,9 @@ class PlannedMove(NamedTuple):
 
 
 class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """An instant, whose files have each record that has changed between the markers `since` and `marker`.
+    """A restore point, whose files have each record that has changed between the markers `since` and `marker`.
 
-    The `journal` began with the backup `base`, at `base_marker`. `previous` is the point at `since`, if that is one.
+    The `journal` began with the backup `base`, at `base_marker`. `previous` is the restore point at `since`, if any.
     """
 
     name: PointName
@@ -126,9 +127,9 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     since: Amount
     marker: Amount
     every_ms: Amount
-    """When the next point was due."""
+    """The interval after which the next restore point was due."""
     frozen_step: Amount
-    """Unless 0, all partitions were frozen, by the change of the mode with this step."""
+    """The step of the mode change that has frozen all partitions, or 0 if they were not all frozen."""
     moved_from: PlannedMove | None
     """The move that has led to this cluster, if any."""
     indexes: tuple[ArchivedIndex, ...]
@@ -144,11 +145,11 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
 
     @property
     def created_ms(self) -> int:
-        """Soon after the instant, by the clock of the archiver."""
+        """The archiver's time soon after the snapshot."""
         return int(self.name.split("-")[-2])
 
     def as_inventory(self, base: BackupManifest | None = None) -> BackupInventory:
-        """What a backup of this instant would have, without its counts."""
+        """The inventory that a backup of this snapshot would have, without its counts."""
         base = base or BackupManifest(self.base, None, 0, encrypted=False, origin=BackupOrigin(self.cluster_id))
         segments = tuple(BackupSegment(clock_ms=each.clock_ms, revision=each.revision) for each in self.segments)
         unready = tuple(at for at, each in enumerate(self.indexes) if each.name in self.unready)
@@ -161,7 +162,7 @@ def changes_name(point: int, number: int) -> str:
 
 
 def decode_changes(name: str, content: bytes) -> list[ArchivedRecord]:
-    """Raises BackupDamaged."""
+    """The records in a change file. Raises BackupDamaged."""
     try:
         return CHUNK_DECODER.decode(content)
     except (ValueError, RecursionError) as error:

@@ -1,4 +1,4 @@
-"""Ends a standby at a whole point, and makes it a normal cluster: `ringhold backup promote`."""
+"""Makes a standby a normal cluster, at a completely applied restore point: `ringhold backup promote`."""
 
 import time
 from collections.abc import Iterator
@@ -85,7 +85,7 @@ def promote_standby(
 
 
 def complete_earlier_promotion(client: Client, patience: Patience) -> None:
-    """If one was interrupted, its mode may not have reached all partitions."""
+    """Send the mode of an earlier promotion again. If that was interrupted, some partitions may lack it."""
     calls = client.admin.backups
     mode = patience.call(calls.mode)
     if mode.kind == ClusterMode.KIND_NORMAL and mode.position:
@@ -110,7 +110,7 @@ def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
 
 @contextmanager
 def undone_by_errors(standby: Standby) -> Iterator[None]:
-    """After a promotion has failed, `restore --follow` can go on."""
+    """Mark the promotion as given up if the block fails, so that `restore --follow` can be started again."""
     try:
         yield
     except (BackupError, RingholdError) as error:
@@ -126,6 +126,7 @@ def undone_by_errors(standby: Standby) -> Iterator[None]:
 def finish(
     client: Client, standby: Standby, point: BackupPoint | None, patience: Patience, events: BackupEvents
 ) -> Promotion:
+    """Make the standby writable, wait for its indexes, and report how it differs from the source."""
     position = standby.position
     problems = list(position.problems)
     whole = position.exact_point

@@ -1,4 +1,7 @@
-"""Says what a promotion would do, and reads all files that it needs. It changes nothing in the cluster."""
+"""Says what a promotion would do, and reads all files that it needs. It changes nothing in the cluster.
+
+The *target* is the restore point at which the standby will be promoted. tickets.py explains freeze tickets.
+"""
 
 import time
 from collections.abc import Iterator
@@ -39,7 +42,7 @@ from .states import PointChain
 from .tickets import FreezeTicket
 
 LATE_POINT_MS_MAX = 5_000
-"""A backup that was made before the next point was so late has no more than any failover loses."""
+"""A backup made before the next restore point was this late has no more writes than any failover loses."""
 
 TICKET_POLL_S = 0.25
 
@@ -61,7 +64,7 @@ class PromotionPlan:
 
 
 class Target(NamedTuple):
-    """A point, and what leads a standby there. `restores` has the values of those changes that may be positions."""
+    """A restore point, and the changes that lead there. `restores` has the progress records among them."""
 
     point: BackupPoint
     changes: Spool | PointChain
@@ -89,7 +92,7 @@ def plan_promotion(
 
 
 class PromotionPlanner:
-    """Its methods raise BackupError and RingholdError."""
+    """Chooses and checks the target of a promotion. Its methods raise BackupError and RingholdError."""
 
     def __init__(
         self,
@@ -117,7 +120,7 @@ class PromotionPlanner:
             raise InvalidBackupOptions("--ticket names a restore point in the destination: omit --at and --as-is")
 
     def standby(self) -> Standby:
-        """As it is now."""
+        """The standby in its current mode and position."""
         mode = self.patience.call(self._client.admin.backups.mode)
         position = position_of(mode)
         if position is None or mode.kind == ClusterMode.KIND_FROZEN:
@@ -138,7 +141,7 @@ class PromotionPlanner:
         )
 
     def wait_for_target(self, wait_s: float) -> tuple[Standby, Target | None]:
-        """A copy of the destination gets the files of a ticket late, and in any order."""
+        """Find the target. With a ticket it retries, since a mirrored destination gets files late, in any order."""
         if not wait_s >= 0:
             raise InvalidBackupOptions("--wait is at least 0")
         give_up_at = time.monotonic() + wait_s
@@ -155,7 +158,7 @@ class PromotionPlanner:
             time.sleep(TICKET_POLL_S)
 
     def target_for(self, standby: Standby) -> Target | None:
-        """None if the standby stays where it is."""
+        """The target for a standby. None if the standby stays where it is."""
         position, destination = standby.position, self._destination
         if destination is None:
             if position.exact_point is None and not self._force:
@@ -195,7 +198,7 @@ class PromotionPlanner:
             raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
 
     def _target_at(self, standby: Standby, destination: BackupDestination, last_ms: int) -> Target | None:
-        """A point that the standby has is applied again, for the indexes and users that may have changed there."""
+        """The target up to `last_ms`. A point that the standby has is reapplied, since indexes and users may differ."""
         at_ms, whole = self._at_ms, standby.position.whole
         point = check_source(last_point(destination, last_ms, self._events), standby.position)
         if whole is not None and standby.has(point) and whole.marker > point.marker and whole.created_ms <= at_ms:
@@ -215,7 +218,7 @@ class PromotionPlanner:
         return Target(point, standby.read_changes(destination, point, may_go_back=is_chosen, observe=observe), restores)
 
     def check_no_restore(self, unapplied: Target | None = None) -> None:
-        """A standby also gets the position of a restore into its source."""
+        """Refuse a state in which a restore into the source was unfinished. Its progress record shows that."""
         values: dict[bytes, bytes] = {}
         if unapplied is None or isinstance(unapplied.changes, Spool):
             present = self.patience.call(lambda: list(self._client.scan(prefix=POSITION_PREFIX)))
@@ -263,7 +266,7 @@ class PromotionPlanner:
         )
 
     def _revived_tokens(self, position: StandbyPosition, point: BackupPoint) -> dict[str, str]:
-        """Those of a point that the standby has had and lost, or that the source has lost by its newest point."""
+        """The tokens of a restore point that were revoked since, in the standby or the source, with their users."""
         present = self.patience.call(self._client.admin.list_access)
         caller = self.patience.call(self._client.whoami).user
         copied = plan_access(point.access, present, position.access, caller).copied.tokens
@@ -279,14 +282,14 @@ class PromotionPlanner:
 
 
 def readable_points(destination: BackupDestination, *passed_over: type[BackupError]) -> Iterator[BackupPoint]:
-    """The newest first."""
+    """The restore points, the newest first, without those that raise one of the errors `passed_over`."""
     for file in newest_points(destination):
         with suppress(*passed_over):
             yield file.read()
 
 
 def check_source(point: BackupPoint, position: StandbyPosition) -> BackupPoint:
-    """`read_changes` has the advice for a standby that has lost the id of its source."""
+    """Refuse a restore point of another source. If the source's id is lost, `read_changes` refuses it with advice."""
     if position.source_id not in ("", point.cluster_id):
         raise RestoreRefused(f"{point.name} belongs to a different cluster than the source of this standby")
     return point

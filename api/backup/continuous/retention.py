@@ -1,4 +1,4 @@
-"""Lists the series of points in a destination, and removes those that no backup needs. Neither needs the key."""
+"""Lists the series (directories) of restore points, and removes those that no backup needs. Neither needs the key."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,11 +17,11 @@ from .series import series_named
 from .timeline import Series, State
 
 CHECKED_SERIES = 4
-"""A quick list looks for missing files in so many of the newest series. Each costs S3 a listing of 900 files."""
+"""How many of the newest series a quick list checks for missing files. Each costs S3 a listing of 900 files."""
 
 
 class PointRun(NamedTuple):
-    """So many `points` in a row can be restored. Unless it `follows_gap`, they continue those before them."""
+    """A run of consecutive restore points that can be restored. Unless it `follows_gap`, it continues the last run."""
 
     points: int
     first_ms: int
@@ -107,6 +107,7 @@ def as_listed(series: Series, states: Sequence[State], problem: str, *, follows_
 def as_summarized(
     series: Series, summary: SeriesSummary, last: State, problem: str, *, follows_gap: bool
 ) -> ListedSeries:
+    """Describes a series without listing its files, from the summary in the head of the next series."""
     assert last.point is not None
     run = PointRun(last.point.number + 1, summary.first_ms, last.created_ms, follows_gap)
     return ListedSeries(

@@ -1,6 +1,7 @@
-"""Finds and reads the points in a destination. They lie in *series*: folders that only one process has written.
+"""Finds and reads the restore points in a destination.
 
-Each point names the one before it. So two archivers that overlap can't mix their files, and a missing point has a name.
+They lie in *series*: directories that only one process has written. Each restore point names the one before it. So two
+archivers that overlap can't mix their files, and a missing restore point has a name.
 """
 
 from collections.abc import Iterator
@@ -26,7 +27,7 @@ class SeriesFiles(FolderFiles):
         return sorted(each for each in self._store.files(self.id) if OWN_FILE.fullmatch(each.name))
 
     def points(self) -> list["PointFile"]:
-        """The oldest first."""
+        """The restore points of the series, the oldest first."""
         return [PointFile(self, *each[1:]) for each in points_among(self.id, (file.name for file in self.stored()))]
 
     def changes(self, name: str) -> list[ArchivedRecord]:
@@ -36,13 +37,13 @@ class SeriesFiles(FolderFiles):
         return decode_changes(f"{self.id}/{name}", content)
 
     def remove(self) -> None:
-        """The head goes last, so that the next `prune` knows the rest of an interrupted removal."""
+        """Remove the series. The head goes last, so that the next `prune` knows the rest of an interrupted removal."""
         self._store.remove(self.id, [each.name for each in self.stored() if each.name != SERIES_HEAD])
         self._store.remove(self.id, [SERIES_HEAD])
 
 
 class PointFile(NamedTuple):
-    """A PointId in its destination. Its methods raise BackupError."""
+    """The file of one restore point, with the fields of its PointId. Its methods raise BackupError."""
 
     series: SeriesFiles
     number: int
@@ -71,7 +72,7 @@ def series_named(destination: BackupDestination, series_id: str) -> SeriesFiles:
 
 
 def series_ids(destination: BackupDestination) -> list[str]:
-    """The oldest first."""
+    """The ids of all series, the oldest first."""
     return sorted(filter(SERIES_ID.fullmatch, destination.store.folders()))
 
 
@@ -81,12 +82,12 @@ def point_named(destination: BackupDestination, name: str) -> PointFile:
 
 
 def newest_points(destination: BackupDestination) -> Iterator[PointFile]:
-    """All points, the newest first."""
+    """All restore points, the newest first."""
     for series_id in reversed(series_ids(destination)):
         yield from reversed(series_named(destination, series_id).points())
 
 
 def newest_point_after(destination: BackupDestination, name: str) -> PointFile | None:
-    """The newest point, if that is later than a known one. It takes one request, so it suits a poll."""
+    """The newest restore point, if it is later than `name`. This takes one request, so it suits a poll."""
     newest = max(filter(POINT_NAME.fullmatch, destination.store.names_after(SERIES_PREFIX, name)), default=name)
     return point_named(destination, newest) if newest > name else None

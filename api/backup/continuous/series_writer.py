@@ -1,4 +1,4 @@
-"""Writes the files of one series: its head, its points with their changes, and at its end the merged changes."""
+"""Writes a series, a directory of restore points: its head, each point with its changes, and last their net effect."""
 
 from threading import Lock
 
@@ -10,17 +10,17 @@ from .points import MERGED_CHUNK, BackupPoint, PointId, SeriesHead, SeriesSummar
 from .series import series_ids, series_named
 
 SERIES_FILES = 900
-"""A series ends with the point that reaches so many files, because S3 lists 1,000 at a time."""
+"""A series ends with the restore point that reaches this number of files, because S3 lists 1,000 at a time."""
 
 MERGED_BYTES_MAX = 8 * MIB
-"""They are kept in memory. With more changes than that, the records cost a restore more than the requests."""
+"""The merged changes are kept in memory. Beyond this size, the records cost a restore more than the requests."""
 
 MERGED_POINTS_MIN = 4
-"""Fewer points are read as quickly by themselves."""
+"""A series with fewer restore points is read as quickly without merged changes."""
 
 
 class SeriesWriter:
-    """It has stored so many `points`. Its methods raise BackupError, after which it must not be used."""
+    """Writes a new series, and counts its `points`. Its methods raise BackupError, after which it must not be used."""
 
     def __init__(self, destination: BackupDestination, head: SeriesHead) -> None:
         known = [each.removeprefix(SERIES_PREFIX) for each in series_ids(destination)]
@@ -47,7 +47,7 @@ class SeriesWriter:
         self._size = self._files.write_document(SERIES_HEAD, head)
 
     def add(self, record: ArchivedRecord) -> None:
-        """A change of the next point. The threads of all partitions call it, so that a small point has one file."""
+        """Add a change to the next restore point. All threads share the buffer, so a small point has one file."""
         encoded = RECORD_ENCODER.encode(record)
         with self._lock:
             self._merge(record.key, encoded)
@@ -58,7 +58,7 @@ class SeriesWriter:
             self._write(*full)
 
     def end_changes(self, created_ms: int) -> str:
-        """Call it when the threads have ended. Returns the name of the point."""
+        """Write the remaining changes once the threads have ended, and return the name of the restore point."""
         if self._records:
             self._write(*self._take_chunk())
         return PointId(self.id, self.points, created_ms, self._chunks).name
@@ -71,7 +71,7 @@ class SeriesWriter:
         self.points += 1
 
     def close(self) -> SeriesSummary:
-        """Call it between two points."""
+        """End the series between two restore points, and write its merged changes if they are worthwhile."""
         if self.points >= MERGED_POINTS_MIN and self._merged_bytes <= MERGED_BYTES_MAX:
             self._write(changes_name(self.points - 1, MERGED_CHUNK), encode_chunk(list(self._merged.values())))
         return SeriesSummary(self._first_ms, self._size)

@@ -1,4 +1,4 @@
-"""The slot by which a cluster knows a destination, and how following ends: `ringhold backup follow --stop`."""
+"""Manages *slots*, the names by which a cluster knows its continuous backups, and runs `backup follow --stop`."""
 
 from contextlib import suppress
 from itertools import islice
@@ -15,11 +15,11 @@ from ..workers import BackupEvents
 from .series import series_ids, series_named
 
 ENDED_JOURNALS_MAX = 4
-"""A cluster keeps no more."""
+"""The most journals that a cluster keeps, and so the most that need to be ended."""
 
 
 def default_slot(destination: BackupDestination) -> str:
-    """It is known without a look into the destination, which may be lost."""
+    """The default slot name of a destination. It is derived without reading the destination, which may be lost."""
     place = str(destination)
     if isinstance(destination.store, FolderStore):
         place = str(Path(place).absolute())
@@ -33,7 +33,7 @@ def check_slot_name(name: str) -> str:
 
 
 def lacks_slot(client: Client, journal: bytes) -> bool:
-    """False if that is not known: the unnamed slot has no journal, and a node of version 0.3.0 lists none."""
+    """Whether surely no slot has this journal. The unnamed slot has no journal, and a 0.3.0 node lists no slots."""
     slots = client.admin.backups.state().journals_by_slot
     if not slots:
         return client.admin.status().feature_level >= SLOTS_LEVEL
@@ -89,7 +89,7 @@ def end_at(client: Client, destination: BackupDestination, slots: dict[str, byte
 
 
 def end_journals(client: Client, destination: BackupDestination) -> set[bytes]:
-    """End those that the cluster may keep for a destination, and return them. It needs no key."""
+    """End the journals that the cluster may keep for a destination, and return them. This needs no key."""
     cluster_id = client.admin.topology().cluster_id
     own = (each for each in readable_manifests(destination) if each.origin and each.origin.cluster_id == cluster_id)
     journals = set(islice((each.journal for each in own if each.journal), ENDED_JOURNALS_MAX))

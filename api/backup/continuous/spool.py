@@ -1,4 +1,4 @@
-"""Sorts and merges changed records in a temporary file, because those of many points may not fit into memory."""
+"""Sorts and merges changed records in a temporary file, because those of many restore points may not fit in memory."""
 
 import secrets
 import sqlite3
@@ -20,9 +20,9 @@ RECORD_DECODER = msgspec.msgpack.Decoder(ArchivedRecord)
 
 
 class Spool:
-    """One record for each key. Threads can share it. Its methods raise BackupError.
+    """A sorted set of records on disk, one for each key. Threads can share it. Its methods raise BackupError.
 
-    The file has no name, and only its keys are not encrypted.
+    The file has no name, and everything in it but the keys is encrypted.
     """
 
     def __init__(self, segments: int) -> None:
@@ -35,7 +35,7 @@ class Spool:
         self._database.execute("CREATE TABLE records (segment INT, key BLOB, record BLOB, UNIQUE (segment, key))")
 
     def add_missing(self, records: Iterable[ArchivedRecord]) -> None:
-        """Of two records with one key, the first stays."""
+        """Add the records whose keys are new. Of two records with one key, the first stays."""
         encrypt = self._cipher.encrypt
         rows = [
             (partition_of(each.key, self._segments), each.key, encrypt(RECORD_ENCODER.encode(each), each.key))
@@ -49,7 +49,7 @@ class Spool:
             yield from self.records(segment)
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
-        """In the order of their keys."""
+        """The records of a segment, in the order of their keys."""
         after = b""
         while page := self._page(segment, after):
             yield from page

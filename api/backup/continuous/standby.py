@@ -54,7 +54,7 @@ Observer: TypeAlias = Callable[[list[ArchivedRecord]], object]
 
 
 class Standby:
-    """`mode` is the one that it has last seen. Its methods raise BackupError and RingholdError."""
+    """Applies restore points to a standby, whose last known mode is `mode`. Raises BackupError and RingholdError."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class Standby:
         self.mode = mode
 
     def save(self) -> int:
-        """Store the position with the next step, and return that."""
+        """Store the position with the next step, and return that step."""
         mode = next_mode(self.mode, ClusterMode.KIND_STANDBY, self.position)
         lasting = self._patience.call(self._calls.advance_standby, mode)
         self.mode = mode
@@ -100,7 +100,7 @@ class Standby:
         return mode.step
 
     def while_in_charge(self, change: Callable[[], Result]) -> Result:
-        """For indexes and users, whose requests name no step. A process that was cut off must not repeat them."""
+        """Change indexes or users, whose requests carry no step, unless another process has taken over."""
 
         def attempt() -> Result:
             if self._calls.mode().step != self.mode.step:
@@ -110,7 +110,7 @@ class Standby:
         return self._patience.call(attempt)
 
     def has(self, point: BackupPoint) -> bool:
-        """Whether it is whole at this point, or at a later one."""
+        """Whether the standby has completely applied this restore point or a later one."""
         whole = self.position.exact_point
         return whole is not None and whole.journal == point.journal and whole.marker >= point.marker
 
@@ -122,7 +122,7 @@ class Standby:
         may_go_back: bool = False,
         observe: Observer = lambda _batch: None,
     ) -> Spool | PointChain:
-        """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing.
+        """The changes since the last complete restore point, or else the whole state. This only reads and checks.
 
         `observe` gets the records in batches, and some twice if a backup is damaged.
         """
@@ -153,7 +153,7 @@ class Standby:
         return chain
 
     def _read_state(self, destination: BackupDestination, point: BackupPoint, observe: Observer) -> PointChain:
-        """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
+        """The whole state at a restore point. If its base is damaged, the newest intact one before it is used."""
         return chain_to(
             TimelineReader(destination), point, self._events.note, check=partial(self._verified, point, observe)
         )
@@ -174,7 +174,7 @@ class Standby:
         self._patience.call(limits.ask, self._client)
 
     def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
-        """Every part can be repeated, also for a later point."""
+        """Write a restore point to the standby. Every part can be repeated, also for a later restore point."""
         self.position = self.position.applying(point)
         if isinstance(changes, PointChain):
             self.position = self.position.with_unknown_records()
@@ -261,7 +261,7 @@ class Standby:
         copier.copy(changes, self.mode.step, self.save)
 
     def _copy_access(self, point: BackupPoint) -> list[str]:
-        """Returns why some users are missing. That must not keep records from being copied."""
+        """Copy users, roles and tokens, and return the problems. They must not keep records from being copied."""
         call = self._patience.call
         admin = self._client.admin
         caller = call(self._client.whoami).user
@@ -279,7 +279,7 @@ class Standby:
         return plan.problems
 
     def _copy_quotas(self, point: BackupPoint) -> list[str]:
-        """Returns why some are missing. They take effect when the standby is promoted."""
+        """Copy the quotas, and return the problems. Quotas take effect when the standby is promoted."""
         if point.access.quotas is None or not (point.access.quotas or self.position.quotas):
             return []
         plan = plan_quotas(point.access.quotas, self._patience.call(present_quotas, self._client), self.position.quotas)
@@ -294,7 +294,7 @@ class Standby:
 
 
 class RecordCopier:
-    """Writes the changes that lead to one point. `tick` gets their number so far, in the caller's thread."""
+    """Writes the changes that lead to one restore point. `tick` gets their number so far, in the caller's thread."""
 
     def __init__(
         self,
@@ -315,11 +315,11 @@ class RecordCopier:
         self._written = 0
 
     def copy(self, changes: Iterable[ArchivedRecord], step: int, next_step: Callable[[], int]) -> None:
-        """Raises BackupError and RingholdError.
+        """Write the changes, and resolve conflicts in unique indexes. Raises BackupError and RingholdError.
 
         A unique index refuses a record while another one still has its value. That ends when the other one is written,
-        unless they have swapped their values. So what is refused twice is deleted: all other records are those of the
-        point by then, among which it has no rival. Each phase has a step, so that no late batch undoes the next phase.
+        unless they have swapped values. So a record that is refused twice is deleted and written again: all other
+        records are final by then. Each phase has its own step, so that no late batch undoes the next phase.
         """
         refused = self._write(changes, step)
         if refused.count:
@@ -376,7 +376,7 @@ def live_among(changes: Iterable[ArchivedRecord], selection: RestoreSelection) -
 def changes_from_instant(
     own: BeginInstantResponse, wanted: BackupChain, read: Callable[[int, bytes], ReadInstantResponse]
 ) -> Iterator[ArchivedRecord]:
-    """What makes the records of a standby's `own` instant those of a chain. `read` returns the page after a key.
+    """The changes that turn the standby's `own` snapshot into the `wanted` state. `read` gets the page after a key.
 
     Both divide the hashes of keys into equal ranges, so each of the larger ranges is some of the smaller ones.
     """

@@ -1,7 +1,7 @@
-"""Reads the state of the cluster at a point: a backup, and the net effect of the points since.
+"""Reads the state of the cluster at a restore point: a *base* backup, plus the net effect of the points since.
 
-A point has whole records, not operations. So it also leads to the right state from any instant between itself and the
-point before it, and every backup that was made between two points of one history can serve as the base.
+A restore point has whole records, not operations. So it also leads to the right state from any snapshot between itself
+and the point before it, and every backup that was made between two points of one history can serve as the base.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -26,10 +26,9 @@ Note = Callable[[str], object]
 
 
 class PointChain(BackupChain):
-    """`links` are those of the base, and `inventory` is that of the point. It has read the points from `first` on."""
+    """A base backup plus the changes from restore point `first` to the one that `inventory` describes."""
 
     def __init__(self, *, reader: TimelineReader, base: BackupChain, point: BackupPoint) -> None:
-        """Raises BackupError."""
         manifest = base.inventory.manifest
         self._base = base
         self.links = base.links
@@ -68,12 +67,12 @@ class PointChain(BackupChain):
 
 
 def is_live(record: ArchivedRecord, clock_ms: int) -> bool:
-    """A record expires before its partition removes it, and only that is a change."""
+    """Whether a record is neither deleted nor expired. An expiry is no change until the record is removed."""
     return bool(record.version) and not 0 < record.expires_ms <= clock_ms
 
 
 def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, note: Note) -> BackupChain:
-    """The last point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
+    """The last restore point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
     reader = TimelineReader(destination)
     if backup_id is not None or not any(each.backup for each in reader.timeline.states):
         destination.finished(backup_id)
@@ -102,9 +101,9 @@ def chain_to(
     on_base: Callable[[BackupChain], object] = BackupChain.pin,
     check: Callable[[PointChain], object] = lambda _chain: None,
 ) -> PointChain:
-    """The state at a point, from the best base that can be read, also by `check`. Raises BackupError.
+    """The state at a restore point, from the best base that is readable and passes `check`. Raises BackupError.
 
-    `on_base` is called before the points are read, which stay as long as their base does.
+    `on_base` is called before the restore points are read. They are not pruned as long as their base stays.
     """
     name = PointId.parse(point.name)
     bases = reader.bases_of(name, backup_id)
@@ -133,7 +132,7 @@ def chain_to(
 
 
 def complete_chain(destination: BackupDestination, backup_id: str) -> BackupChain:
-    """Raises BackupDamaged if `list` shows the backup as damaged."""
+    """The chain of a backup. Raises BackupDamaged if `list` shows the backup as damaged."""
     chain = BackupChain(destination, destination.backup(backup_id))
     for files, inventory in chain.links:
         if sum(each.size for each in files.stored() if each.name.endswith(CHUNK_SUFFIX)) != inventory.manifest.size:
@@ -142,7 +141,7 @@ def complete_chain(destination: BackupDestination, backup_id: str) -> BackupChai
 
 
 def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
-    """The key protects what this compares, unlike the heads from which the timeline has chosen the base."""
+    """Check that the base precedes the restore point, by fields that the key protects, unlike those of the heads."""
     manifest = base.manifest
     if len(base.segments) != len(point.segments):
         raise BackupDamaged(f"{point.name} has other segments than backup {manifest.id}")
@@ -153,7 +152,7 @@ def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
 
 
 def note_if_later_than_named(destination: BackupDestination, backup: BackupManifest, at_ms: int, note: Note) -> None:
-    """`--at` goes by the clock of the archiver, and that of a scheduled backup may be behind it."""
+    """Warn if a backup is later than its time says. `--at` uses the archiver's clock, and the backup's may lag."""
     if backup.after is None or backup.origin is None or at_ms == LATEST_MS:
         return
     try:

@@ -1,7 +1,7 @@
-"""The ticket by which `freeze` tells `promote` which point has all writes, however late the destination gets it.
+"""The freeze ticket, by which `freeze` tells `promote` which restore point has all writes.
 
-A lagging destination may also hide an `unfreeze`. So the ticket lets `promote` tell a point that was taken after it had
-begun, without the clock of the archiver. See docs/internals/backup.md.
+The destination may get that restore point late, and may also hide an `unfreeze`. So the ticket lets `promote` recognize
+a restore point taken after its own start, without the archiver's clock. See docs/internals/backup.md.
 """
 
 import re
@@ -15,7 +15,7 @@ TICKET = re.compile(r"([0-9a-f]{16}(?:-[0-9]{1,19}){2}(?:-[0-9]{1,13}){4})-([0-9
 
 
 class SourceTime(NamedTuple):
-    """A `partition` of the source had the `log_time_ms` no earlier than the `clock_ms` of the machine of `freeze`."""
+    """Relates two clocks: the source's `partition` had `log_time_ms` no earlier than `freeze` read `clock_ms`."""
 
     clock_ms: int
     partition: int
@@ -23,7 +23,7 @@ class SourceTime(NamedTuple):
 
 
 class FreezeTicket(NamedTuple):
-    """The fields are those of its point and of a SourceTime. `source` stands for the id of the cluster."""
+    """The fields of a frozen cluster's restore point, and a SourceTime. `source` is a hash of the cluster id."""
 
     source: str
     frozen_step: int
@@ -39,7 +39,7 @@ class FreezeTicket(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "FreezeTicket":
-        """Raises InvalidBackupOptions, also for the empty output of a `freeze` that has failed."""
+        """Parse a ticket. Raises InvalidBackupOptions, also for the empty output of a `freeze` that has failed."""
         found = TICKET.fullmatch(text.strip())
         if found is not None and short_hash(found[1]).startswith(found[2]):
             source, *numbers = found[1].split("-")
@@ -55,7 +55,7 @@ class FreezeTicket(NamedTuple):
         return self.source == short_hash(cluster_id)
 
     def earliest_ms_of(self, point: BackupPoint) -> int:
-        """A later point was not taken before this time, because log time never runs faster than real time."""
+        """The earliest time at which a later restore point was taken. Log time never runs faster than real time."""
         if self.partition >= len(point.segments):
             raise InvalidBackupOptions("the ticket names a partition that the source lacks")
         return self.clock_ms + point.segments[self.partition].clock_ms - self.log_time_ms

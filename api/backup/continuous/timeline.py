@@ -1,6 +1,9 @@
 """Says what a destination can restore (P23), as a pure function of its listing. All commands ask it, so they agree.
 
-Order comes from predecessors and witnesses, and times only name states. See docs/internals/backup.md.
+A *state* is a backup or a restore point. A restore point needs a *base*: an earlier backup of the same history. The
+order of states comes from the *head* file of each series, which names the previous restore point and the backups since.
+Failing that, it comes from *markers*, which count up within one history of a cluster but repeat after a rollback. Times
+only name states, because clocks can step back. See docs/internals/backup.md.
 """
 
 from bisect import bisect_right
@@ -17,15 +20,15 @@ from .moments import LATEST_MS, time_text
 from .points import PointId, SeriesHead
 
 EARLY_MS_MAX = 60_000
-"""A restore warns if its state is so much older than the time that was asked for."""
+"""A restore warns if its state is this much older than the time that was asked for."""
 WHY_UNPROVEN = "the cluster lacked feature level 4, or a command of an earlier version has written them"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Series:
-    """A folder of `points`. Unless it `is_listed`, they are only those that later series name.
+    """A directory of restore `points`. Unless it `is_listed`, only the points that later series name are known.
 
-    `missing` has a problem by the number of each point that lacks a file. `problem` says why there is no `head`.
+    `missing` has a message by the number of each point that lacks a file. `problem` says why there is no `head`.
     """
 
     id: str
@@ -40,7 +43,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Listing:
-    """`backups` and `series` are in the order of their ids. `markers` are those of the points that were read."""
+    """The `backups` and `series` of a destination in the order of their ids, and the `markers` that were read."""
 
     place: str
     backups: Sequence[BackupManifest]
@@ -49,19 +52,20 @@ class Listing:
 
 
 class Base(NamedTuple):
-    """A backup that the points continue from the `series` on. Unless that `is_proven`, only their markers say so."""
+    """A backup that restore points continue from `series` on. It `is_proven` if a head says so, not just markers."""
 
     manifest: BackupManifest
     series: str
     is_proven: bool
     has_lost_head: bool = False
-    """The head that might have denied it is missing."""
+    """Whether the head that might have disproved this base is missing."""
 
 
 class State(NamedTuple):
-    """A `backup`, or a `point` with the `bases` that lead to it, the newest first. `problem` says why it has none.
+    """A `backup`, or a restore `point` with its `bases`, the newest first. `problem` says why it has no base.
 
-    `hole` names a point of unknown time that is missing before it. One that `is_aside` is chosen only by its own time.
+    `hole` names a point of unknown time that is missing before it. A state that `is_aside` is off the main line of
+    history, and is chosen only by its exact time.
     """
 
     created_ms: int
@@ -75,7 +79,7 @@ class State(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """The `state` for a time, and the `following` point."""
+    """The `state` chosen for a time, and the `following` restore point."""
 
     state: State
     following: State | None
@@ -84,7 +88,7 @@ class Choice(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """The `states` of a destination in their order. `bases` has the backups that points may continue, by id."""
+    """The `states` of a destination in their order. `bases` has the backups that restore points may continue, by id."""
 
     place: str
     states: Sequence[State]
@@ -128,14 +132,14 @@ class Timeline:
         return sorted(bases, key=lambda each: each.has_lost_head or is_suspect(each, point))
 
     def state_of(self, point: PointId) -> State:
-        """Raises BackupDamaged."""
+        """The state of a restore point. Raises BackupDamaged if it is missing."""
         for state in reversed(self.states):
             if state.point == point:
                 return state
         raise BackupDamaged(f"{point.name} is missing")
 
     def position_of(self, backup_id: str) -> int:
-        """Raises BackupNotFound."""
+        """The index of a backup in `states`. Raises BackupNotFound."""
         for position, state in enumerate(self.states):
             if state.backup and state.backup.id == backup_id:
                 return position
@@ -147,11 +151,11 @@ class Timeline:
         return next((each.backup for each in reversed(later) if each.backup and each.created_ms <= at_ms), None)
 
     def points_after(self, backup_id: str) -> list[State]:
-        """Those from a backup to the next one."""
+        """The restore points between a backup and the next backup."""
         return list(takewhile(lambda each: each.point, self.states[self.position_of(backup_id) + 1 :]))
 
     def needed_backups(self, positions: set[int]) -> set[str]:
-        """Those of the states at some positions. A point needs its newest base: a file before that may be damaged."""
+        """The backups that the states at `positions` need. A point needs its newest base: older files may rot."""
         needed = set()
         last_backup: str | None = None
         for position, state in enumerate(self.states):
@@ -167,7 +171,7 @@ class Timeline:
         return needed
 
     def needed_series(self) -> set[str]:
-        """Those that a backup leads to, or would if no file were missing, and those that an archiver may continue."""
+        """The series that a backup leads to, or would if no file were missing, and those an archiver may continue."""
         needed = {base.series for bases in self.bases.values() for base in bases}
         newest_backups: dict[str, str] = {}
         last_series: dict[str, tuple[str, str]] = {}
@@ -210,7 +214,11 @@ def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterato
 
 
 def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[str]]:
-    """If times have fallen, two states can claim a time. The later may have the very mistake that is to be undone."""
+    """The state that a time names, with warnings.
+
+    After a clock has stepped back, two states can claim one time. The earlier one is preferred, because the later one
+    may contain the mistake that the restore is meant to undo.
+    """
     line = [each for each in states if not each.is_aside]
     first = next(reversed(list(takewhile(lambda each: each.created_ms <= at_ms, line))), None)
     last = next((each for each in reversed(line) if each.created_ms <= at_ms), None)
@@ -235,6 +243,7 @@ def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[st
 
 
 def timeline_of(listing: Listing) -> Timeline:
+    """Places each backup among the restore points, and finds the bases of each restore point."""
     line = PointLine(listing)
     placed: dict[int, list[BackupManifest]] = {}
     joined: dict[PointId, list[Base]] = {}
@@ -264,12 +273,12 @@ def timeline_of(listing: Listing) -> Timeline:
 
 
 def has_same_key(backup: BackupManifest, head: SeriesHead | None) -> bool:
-    """A command has one key. Version 0.3.0 has not recorded it, so there only reading tells."""
+    """Whether a backup and a series may share a key, as one restore needs. Version 0.3.0 has not recorded key ids."""
     return head is None or not backup.key_id or head.key_id in (b"", backup.key_id)
 
 
 def set_replaced_aside(states: list[State], backup: BackupManifest) -> None:
-    """The archiver of a cluster stores a few more points until it sees that another has taken over the destination."""
+    """Set aside the restore points that an archiver stored after another cluster's `backup` had taken over."""
     for position in reversed(range(len(states))):
         state = states[position]
         if not state.head or state.created_ms <= backup.created_ms:
@@ -279,7 +288,7 @@ def set_replaced_aside(states: list[State], backup: BackupManifest) -> None:
 
 
 class PointLine:
-    """All points in the order of their series and numbers, with the missing ones that a later series names."""
+    """All restore points in the order of their series and numbers, with the missing ones that a later series names."""
 
     def __init__(self, listing: Listing) -> None:
         self.series = {each.id: each for each in listing.series}
@@ -308,7 +317,11 @@ class PointLine:
             self.series[series.id] = replace(series, points=sorted([*series.points, point]), missing=missing)
 
     def place(self, backup: BackupManifest, earliest: int) -> tuple[int, list[tuple[PointId | None, Base]]]:
-        """The number of points before a backup, and those that continue it. The one before it is at `earliest`."""
+        """Returns the number of restore points before a backup, and the points from which on it is a base.
+
+        `earliest` is the position of the previous backup. Without a head that names the backup, the range from `low` to
+        `high` is narrowed by what the backup and the markers say, and then its time decides.
+        """
         witnesses = [(series, span) for series, head, span in self._spans if head.begins_with(backup)]
         if witnesses:
             return witnesses[0][1].start, [(first_of(each), Base(backup, each.id, True)) for each, _ in witnesses]
@@ -338,7 +351,7 @@ class PointLine:
         return next((at for at in range(low, high) if self._points[at].created_ms >= backup.created_ms), high)
 
     def states(self, joined: Mapping[PointId, Sequence[Base]]) -> Iterator[State]:
-        """Each point inherits the bases of its predecessor, unless a file is missing."""
+        """The state of each restore point. A point inherits the bases of its predecessor, unless a file is missing."""
         named: dict[str | None, State] = {}
         for _, series in sorted(self.series.items()):
             head = series.head

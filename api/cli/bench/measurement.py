@@ -30,12 +30,12 @@ class OperationSource(Protocol):
         """The name of the next operation."""
 
     async def execute(self, operation: str) -> None:
-        """Raises RingholdError if it fails."""
+        """Execute one operation. Raises RingholdError if it fails."""
 
 
 @dataclass(frozen=True, slots=True)
 class BenchPace:
-    """At most `concurrency` operations run at once. With `rate`, that many are due each second: the open loop.
+    """The pace of a run: at most `concurrency` operations at once, and in the open loop `rate` due each second.
 
     No operation is due after `duration_s`, nor after the first `operations`.
     """
@@ -49,7 +49,7 @@ class BenchPace:
 
 @dataclass(frozen=True, slots=True)
 class OperationFigures:
-    """`count` and `latency_ms` include the operations that failed. `errors` counts those by their reason."""
+    """The results of one kind of operation. `count` and `latency_ms` include the failures, which `errors` counts."""
 
     count: int
     errors: Mapping[str, int]
@@ -58,7 +58,7 @@ class OperationFigures:
 
 @dataclass(frozen=True, slots=True)
 class BenchResult:
-    """`cpu_s` is the CPU time of this process. `operations` has those that were executed at least once."""
+    """The results of a run. `cpu_s` is this process's CPU time. `operations` has those executed at least once."""
 
     seconds: float
     cpu_s: float
@@ -89,7 +89,7 @@ class LatencyRecorder:
             self._errors[error] += 1
 
     def figures(self) -> OperationFigures:
-        """A percentile is the lowest latency that this share of the operations does not exceed."""
+        """The counts and percentiles. A percentile is the lowest latency that this fraction does not exceed."""
         latencies_us, counts = zip(*sorted(self._count_by_us.items()), strict=True)
         ranks = list(itertools.accumulate(counts))
         wanted = {f"p{each}": round(ranks[-1] * each / 100, 6) for each in PERCENTILES} | {"max": ranks[-1]}
@@ -98,7 +98,7 @@ class LatencyRecorder:
 
 
 async def measure(source: OperationSource, pace: BenchPace, stopped: asyncio.Event) -> BenchResult:
-    """Returns when all operations that were due, or were started before `stopped` was set, have ended."""
+    """Run operations until all that were due, or were started before `stopped` was set, have ended."""
     now = asyncio.get_running_loop().time
     recorders: defaultdict[str, LatencyRecorder] = defaultdict(LatencyRecorder)
     places = asyncio.Semaphore(pace.concurrency)

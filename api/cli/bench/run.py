@@ -56,7 +56,7 @@ async def set_by_signal(stopped: asyncio.Event) -> AsyncIterator[None]:
 async def load_and_measure(
     options: ClientOptions, workload: Workload, records: BenchRecords, pace: BenchPace, stopped: asyncio.Event
 ) -> BenchResult:
-    """Raises the error of the client if a record can't be loaded.
+    """Load the records, and run the workload. Raises the error of the client if a record can't be loaded.
 
     The first Ctrl-C or SIGTERM sets `stopped`. Running writes are awaited, so that none arrives after the deletion.
     """

@@ -28,7 +28,7 @@ class BenchOperation(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """`shares` are in percent. `distribution` is how existing records are chosen: "zipfian" or "latest"."""
+    """A mix of operations, with `shares` in percent. `distribution` chooses the records: "zipfian" or "latest"."""
 
     name: str
     shares: Mapping[BenchOperation, int]
@@ -57,7 +57,7 @@ class BenchRecords:
     value_bytes: int
 
     def key(self, number: int) -> bytes:
-        """Keys are hashed, so that new ones are spread over the range of all keys."""
+        """The key of a record. Its number is hashed, so that new keys are spread over the range of all keys."""
         return b"%buser%d" % (self.prefix, fnv_hash(number))
 
     def batches(self, rng: Random) -> Iterator[list[Set]]:
@@ -82,7 +82,7 @@ class WorkloadDriver:
         return self._rng.choices(list(shares), list(shares.values()))[0]
 
     async def execute(self, operation: str) -> None:
-        """Raises the errors of the client."""
+        """Execute one operation. Raises the errors of the client."""
         if operation == BenchOperation.INSERT:
             number = self._latest.begin_insert()
             try:

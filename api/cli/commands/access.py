@@ -1,4 +1,4 @@
-"""`user`, `role`, `token` and `whoami`: commands that show and change the rights of users."""
+"""`user`, `role`, `token` and `whoami`: commands that show and change the permissions of users."""
 
 import io
 import os
@@ -208,7 +208,7 @@ def change(
 def check_change(client: "Client", operation: "AccessOperation", *, force: bool) -> None:
     """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
 
-    Nodes accept both: a change must be repeatable, and programs may take the last token on purpose.
+    Nodes accept both: a change must be repeatable, and applications may revoke the last token on purpose.
     """
     from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 
@@ -230,7 +230,7 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
 
 def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
-    """Whether an unexpired token has the right `admin` before the operation, and none after it."""
+    """Whether an unexpired token has the `admin` permission before the operation, and none after it."""
     from ....ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
 
     def has_admin_token(rules: AccessRules) -> bool:

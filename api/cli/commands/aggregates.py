@@ -29,7 +29,7 @@ class MeasureOptions(NamedTuple):
     )
 
     def measures(self) -> dict[str, dict[str, str]]:
-        """For the client, with names such as `sum(total)`."""
+        """The measures as the client takes them, with names such as `sum(total)`."""
         given = zip(("sum", "avg", "min", "max", "count"), self, strict=True)
         return {f"{name}({field})": {f"${name}": field} for name, fields in given for field in fields or ()}
 
@@ -77,7 +77,7 @@ def aggregate_records(
 
 
 def note_gaps(result: "Aggregate") -> None:
-    """A misspelt field has a sum of 0."""
+    """Report skipped values, and fields that no record has. A misspelt field would otherwise just sum to 0."""
     if result.skipped:
         print_note(f"skipped values in {count_text(result.skipped, 'record')}")
     for name, count in result.total.counts.items():

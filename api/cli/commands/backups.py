@@ -39,7 +39,7 @@ RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes
 
 
 class CreateFlags(NamedTuple):
-    """They are fields of `BackupOptions`."""
+    """The flags that become `BackupOptions`."""
 
     incremental: Annotated[
         bool, option("--incremental", "Store only what has changed since the newest backup, if there is one.")
@@ -318,7 +318,7 @@ def shown_events() -> "Iterator[BackupEvents]":
 
 @contextmanager
 def until_stopped() -> "Iterator[BackupEvents]":
-    """For a command without an end of its own, to which Ctrl-C and SIGTERM are no failure."""
+    """Yields the events for a command that runs until Ctrl-C or SIGTERM, which are then no failure."""
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with suppress(KeyboardInterrupt), unmasked_interrupts(), shown_events() as events:

@@ -21,7 +21,7 @@ from .records import PANEL, KeySelection
 
 PROBLEM_CHARACTERS_MAX = 300
 YOUNG_OBJECTS_MAX = 100_000
-"""More than the records of an import or an export have at a time. They have no cycles, and need no collection."""
+"""The garbage collector's threshold. It exceeds the objects of the records in flight, which have no cycles."""
 
 table_option = partial(option, rich_help_panel="Any table")
 

@@ -50,7 +50,7 @@ class FollowFlags(NamedTuple):
 
 
 class PromoteFlags(NamedTuple):
-    """The flags that choose the point of a promotion."""
+    """The flags that choose the restore point of a promotion."""
 
     ticket: Annotated[
         str | None, option("--ticket TICKET", "The ticket from `freeze`. Promote only if no write would be lost.")

@@ -45,7 +45,7 @@ class EditFlags(NamedTuple):
     set_ttl: Annotated[str | None, option("--set-ttl TIME", f"Replace the TTL, or remove it with `{NEVER}`.")] = None
 
     def arguments(self) -> dict[str, Any]:
-        """For the client. It has only what was given. Raises UsageError."""
+        """The given options as keyword arguments for the client. Raises UsageError."""
         arguments: dict[str, Any] = {
             "add": sums_of(self.add or ()),
             "append": lists_of("--append", self.append or ()),
@@ -149,7 +149,7 @@ def patch_matches(
 def patch_all(
     client: "Client", wanted: str, merge: bytes | None, given: dict[str, Any], resume: str | None
 ) -> "PatchProgress":
-    """If it stops early, it prints how to continue: running the command anew would patch some records twice."""
+    """Patch the matches. If that stops early, print how to continue: a new run would patch some records twice."""
     from ...client import PatchProgress
 
     latest = [PatchProgress(0, 0, resume)]
@@ -213,14 +213,14 @@ def merge_of(fields: str | None, edits: EditFlags) -> bytes | None:
 
 
 def with_edits(arguments: dict[str, Any], edits: EditFlags) -> dict[str, Any]:
-    """Raises UsageError."""
+    """The client's arguments with those of the edits added. Raises UsageError."""
     if arguments["ttl"] is not None and edits.set_ttl is not None:
         raise UsageError("give only one of --ttl and --set-ttl")
     return arguments | edits.arguments()
 
 
 def paths_and_json(flag: str, words: Iterable[str]) -> Iterator[tuple[str, "JsonText"]]:
-    """A path ends at the first `=`. Raises UsageError."""
+    """Split each PATH=JSON at its first `=`. Raises UsageError."""
     from ..._internal.documents.edit_arguments import JsonText  # here, because the help needs no client
 
     for word in words:
@@ -249,7 +249,7 @@ def operands_of(flag: str, words: Iterable[str]) -> dict[str, "JsonText"]:
 
 
 def sums_of(words: Iterable[str]) -> dict[str, decimal.Decimal | str]:
-    """Raises UsageError.
+    """The amounts of `--add` by path. Raises UsageError.
 
     >>> sums_of(["total=5", "a.b=-0.10"])
     {'total': Decimal('5'), 'a.b': Decimal('-0.10')}

@@ -27,7 +27,7 @@ class KeyOptions(NamedTuple):
     allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
 
     def arguments(self) -> dict[str, Any]:
-        """For the client."""
+        """The options as keyword arguments for the client."""
         hash_tag = None if self.hash_tag is None else os.fsencode(self.hash_tag)
         return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
 

@@ -72,7 +72,7 @@ class IndexConditions(NamedTuple):
     def arguments(
         self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None, after: str | None
     ) -> dict[str, Any]:
-        """For the client, with the selected values. `kind` is for the last field. Raises UsageError, InvalidRequest."""
+        """The client's arguments for a selection. `kind` types the last field. Raises UsageError, InvalidRequest."""
         from ...client.operations import AnyOf, Between
 
         if after is not None and start is not None:
@@ -121,7 +121,7 @@ class Paging(NamedTuple):
     ] = False
 
     def arguments(self) -> dict[str, Any]:
-        """For the client."""
+        """The options as keyword arguments for the client."""
         given = self._asdict()
         return {"consistency": consistency_of(given.pop("stale")), **given}
 
@@ -294,10 +294,10 @@ def tokens_in_line(results: "Results[Any]", number: int, limit: int | None) -> d
 def show_results(
     output: OutputFormat, results: "Results[Item]", view: ListView[Item], plural: str, paging: Paging
 ) -> None:
-    """If more may follow the limit, their token is in the last line of JSON, or on stderr.
+    """Print the results of a query, and its page tokens.
 
-    The token of the previous page is in the first line.
-    A script that only limits the results gets no note.
+    If more may follow the limit, their token is in the last line of JSON, or on stderr. The token of the previous page
+    is in the first line. A script that only limits the results gets no note.
     """
     if output is OutputFormat.TABLE:
         rows = list(itertools.islice(results, TABLE_ROWS_MAX))
@@ -319,7 +319,7 @@ def show_results(
 
 
 def note_pages(output: OutputFormat, results: "Results[Item]", token: str | None, paging: Paging) -> None:
-    """`token` is that of the next page, unless the output has it."""
+    """Print page tokens and missing partitions to stderr. `token` is the next page's, unless the output has it."""
     if output is not OutputFormat.JSON and paging.limit and results.previous_page_token:
         print_note(f"for the previous page add --page-token {results.previous_page_token}")
     if token is not None and (paging.page_token is not None or sys.stderr.isatty()):

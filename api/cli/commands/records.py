@@ -73,7 +73,7 @@ class KeySelection(NamedTuple):
     after: Annotated[str | None, option("--after A", "Select keys from A, exclusive.")] = None
 
     def arguments(self) -> dict[str, Any]:
-        """For the client. Raises UsageError if there are two selections."""
+        """The selection as keyword arguments for the client. Raises UsageError if there are two selections."""
         given = {name: as_bytes(key) for name, key in self._asdict().items() if key is not None}
         if "prefix" in given and len(given) > 1:
             raise UsageError("give either --prefix, or --from and --to")
@@ -92,7 +92,7 @@ class WriteConditions(NamedTuple):
     if_version: IfVersion = None
 
     def arguments(self, ttl: str) -> "IncrementOptions":
-        """For the client, with the TTL. Raises UsageError if there are several conditions."""
+        """The condition and the TTL as arguments for the client. Raises UsageError if there are several conditions."""
         if_absent, if_present, if_version = self
         if if_absent + if_present + (if_version is not None) > 1:
             raise UsageError("give only one of --if-absent, --if-present and --if-version")

@@ -41,7 +41,7 @@ def show_top(
 
 
 def show_live(client: "Client", limit: int, interval_s: float) -> None:
-    """Runs until it is interrupted. An outage does not end it, because that is when an operator looks."""
+    """Refresh the tables until interrupted. An outage does not end this, because that is when an operator looks."""
     from rich.live import Live
 
     before = client.admin.activity(limit=limit)

@@ -50,7 +50,7 @@ class ClusterNames:
         return list(dict.fromkeys(keys))
 
     def indexes(self) -> list[str]:
-        """The nodes count all entries for this. If that takes longer than `wait_s`, a later call gets the result."""
+        """The indexes with entries. Nodes count all entries; if that exceeds `wait_s`, a later call gets them."""
         if self._listing is None or not self._listing.is_alive():
             self._listing = Thread(target=self._list_indexes, name="ringhold-indexes", daemon=True)
             self._listing.start()
@@ -58,7 +58,7 @@ class ClusterNames:
         return self._indexes
 
     def declared_indexes(self) -> list[str]:
-        """These may have no entries."""
+        """The names of the declared indexes, including those without entries."""
         try:
             return [each.name for each in self._client.list_indexes(timeout=self._wait_s)]
         except RingholdError:
@@ -72,7 +72,7 @@ class ClusterNames:
 
 
 class ShellCompleter(Completer):
-    """`parser` knows all commands."""
+    """Completes the word at the cursor. `parser` knows all commands."""
 
     def __init__(self, parser: Any, names: ClusterNames) -> None:
         self._parser = parser
@@ -129,7 +129,7 @@ class ShellCompleter(Completer):
         return dict.fromkeys(self._values(parameter, typed), "")
 
     def _values(self, parameter: Any, typed: str) -> Iterable[str]:
-        """The placeholder in the help of a parameter says what it takes."""
+        """The values to offer for a parameter. The placeholder in its help says what it takes."""
         placeholder = parameter.metavar or ""
         if placeholder.startswith("KEY") or parameter.opts[0] in KEY_RANGE_OPTIONS:
             return map(os.fsdecode, self._names.keys(os.fsencode(typed)))

@@ -13,7 +13,7 @@ OUTSIDE_ONLY = ("serve", "dev", "recover", "upgrade", "shell")
 
 
 class ShellEntry(NamedTuple):
-    """`transaction` is None unless the command reads one. `open_section` is None if all of its sections have ended."""
+    """A command `line`, with its `transaction` if it reads one, and that one's `open_section` if it is unfinished."""
 
     line: str
     transaction: str | None = None
@@ -29,7 +29,7 @@ class NamedCommand(NamedTuple):
 
 
 def entries_of(parser: Any, lines: Iterable[str]) -> Iterator[ShellEntry]:
-    """A transaction is taken whole before it is parsed, so that after a mistake none of its lines runs as a command."""
+    """Group lines into entries. A transaction is taken whole, so that none of its lines ever runs as a command."""
     rest = iter(lines)
     for line in rest:
         if not reads_transaction(parser, line):

@@ -22,7 +22,7 @@ class ShellExited(Exception):
 
 
 class ShellSession:
-    """`parser` knows all commands. `run_command` runs one and returns its exit code, or raises its error."""
+    """Runs the entries of one shell. `run_command` runs a command and returns its exit code, or raises its error."""
 
     def __init__(self, parser: Any, run_command: Callable[[Sequence[str]], int]) -> None:
         self.parser = parser
@@ -79,7 +79,7 @@ def run_script(session: ShellSession, failures_max: float) -> int:
 
 
 def lines_of_stdin() -> Iterator[str]:
-    """Raises CommandFailed if a line is too long. Does not read ahead, because a command may read the rest."""
+    """The lines of stdin, without reading ahead, since a command may read the rest. Raises CommandFailed."""
     while line := sys.stdin.buffer.readline(INPUT_BYTES_MAX + 1):
         if len(line) > INPUT_BYTES_MAX:
             raise UsageError(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB")

@@ -27,11 +27,11 @@ HISTORY_BYTES_MAX = MIB
 """A larger file loses its older entries at the start of a shell, down to half of this size."""
 
 ENTRY_START = b"\n# "
-"""In the format of FileHistory."""
+"""How an entry begins in the format of FileHistory."""
 
 
 def run_interactively(session: ShellSession, names: ClusterNames, history_file: Path | None) -> None:
-    """Return after `exit` or Ctrl-D. Ctrl-C discards the entry that is being typed, or ends the running command."""
+    """Run the shell until `exit` or Ctrl-D. Ctrl-C discards the entry being typed, or ends the running command."""
     prompt = new_prompt(session.parser, names, history_file)
     print_note("`help` lists the commands, Tab completes, Ctrl-D exits.")
     while True:
@@ -47,7 +47,7 @@ def run_interactively(session: ShellSession, names: ClusterNames, history_file: 
 
 
 def new_prompt(parser: Any, names: ClusterNames, history_file: Path | None) -> PromptSession[str]:
-    """A transaction is edited and recalled as one entry. The prompt of each of its lines names the section."""
+    """The prompt. A transaction is edited and recalled as one entry, and each of its lines shows its section."""
     keys = KeyBindings()
 
     @keys.add("enter", filter=~is_searching)

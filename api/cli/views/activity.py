@@ -13,12 +13,15 @@ if TYPE_CHECKING:
     from ...client.results import ClusterActivity, NodeActivity, SlowRequest
 
 WIDE_COLUMNS_MIN = 120
-"""On a narrower terminal a slow request has only its longest stage, and texts are cut so that each row has one line."""
+"""On a narrower terminal a slow request has only its longest stage, and cells are cut so that each row has one line."""
 
 
 class NodeRates(NamedTuple):
-    """Between two reports. They are None if the node has not made both in one process, and latencies also if it was
-    idle. A latency is the upper bound of its bucket; that of the last one is the highest bound."""
+    """The rates and latencies of a node between two reports.
+
+    They are None unless one process has made both reports, and latencies also if it was idle. A latency is the upper
+    bound of its histogram bucket, or the highest bound for the last bucket.
+    """
 
     name: str
     stored_bytes: int

@@ -17,7 +17,7 @@ TABLE_ROWS_MAX = 1_000
 
 
 def aggregate_json(result: Aggregate) -> bytes:
-    """As in REST. `json_line` would round the numbers."""
+    """The aggregate as one line of the JSON that REST returns. `json_line` would round the numbers."""
     report = report_of(result)
     groups = [report.group_json(each, *report.group_by) for each in result.groups]
     answer = {"total": report.group_json(result.total), "groups": groups}
@@ -60,7 +60,7 @@ def aggregate_table(result: Aggregate) -> "RenderableType":
 
 
 def cells_of(result: Aggregate, group: AggregateGroup, *fields: str) -> list[str]:
-    """The `json_cells`, in which a text has no quotes."""
+    """The `json_cells`, in which a string has no quotes."""
     texts = json_cells(result, group, *fields)
     return [json.loads(text).encode(errors="backslashreplace").decode() if text[0] == '"' else text for text in texts]
 

@@ -150,7 +150,7 @@ def ttl_lines(plan: "RestorePlan", with_ttl: int) -> list[str]:
 
 
 def access_lines(plan: "RestorePlan") -> list[str]:
-    """All are named, because any of them may have been revoked since the backup."""
+    """A line for each added role, user and token, because any of them may have been revoked since the backup."""
     lines = [f"role {each.name}" for each in plan.access if isinstance(each, Role)]
     lines += [
         f"user {each.name} ({', '.join(each.roles) or 'no role'})" for each in plan.access if isinstance(each, User)

@@ -36,14 +36,14 @@ if TYPE_CHECKING:
     from ...client.results import ClusterStatus, ClusterTopology, Explanation, NodeStatus, UnhealthyReplica
 
 LEADER_NEWS_S_MAX = 5.0
-"""`ring` says so if the node that answered learned of a leader longer ago."""
+"""`ring` adds a note if the node that answered learned of a leader longer ago than this."""
 
 DAY_S = 86_400
 CERTIFICATE_S_MIN = 30 * DAY_S
 """`status` names certificates that expire sooner."""
 
 OUTCOMES_RATIO_MIN = 0.25
-"""`status` names the tables of outcomes that are fuller."""
+"""`status` names the tables of request outcomes that are at least this full."""
 
 SETTINGS = {"rf": "replicas of each partition", "heal_after_s": "until a dead node is vacated"}
 
@@ -78,7 +78,6 @@ def status_view(status: "ClusterStatus", wide: bool = False) -> OutputView:
 
 
 def sorted_by_name(status: "ClusterStatus") -> "ClusterStatus":
-    """The same status with the nodes sorted by name."""
     return replace(status, nodes=tuple(sorted(status.nodes, key=lambda each: natural_order(each.node.name))))
 
 
@@ -157,7 +156,7 @@ def healing_lines(status: "ClusterStatus") -> "Iterator[Text]":
 
 
 def outcome_lines(status: "ClusterStatus") -> "Iterator[Text]":
-    """For each node, the fullest table of outcomes, well before requests fail with DEDUPE_FULL."""
+    """Warnings about each node's fullest table of request outcomes, well before requests fail with DEDUPE_FULL."""
     for each in status.nodes:
         tables = each.outcomes
         if tables and tables.fullest_ratio >= OUTCOMES_RATIO_MIN:

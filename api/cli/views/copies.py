@@ -1,4 +1,4 @@
-"""Formats the snapshots that nodes receive, for `status` and the console. See docs/operate/scale.md."""
+"""Formats snapshot transfers (`copies` in the output) for `status` and the console. See docs/operate/scale.md."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -16,7 +16,7 @@ COPIES_SHOWN_MAX = 20
 
 
 def copy_parts(copies: "Sequence[ReplicaCopy]") -> "Iterator[RenderableType]":
-    """A summary, a table, and what holds copies up. Those that wait for their turn are only counted."""
+    """A summary, a table, and what holds transfers up. Transfers that are just queued are only counted."""
     if not copies:
         return
     yield styled(f"copies: {copies_text(copies)}", "yellow")
@@ -32,7 +32,7 @@ def copy_parts(copies: "Sequence[ReplicaCopy]") -> "Iterator[RenderableType]":
 
 
 def copies_text(copies: "Sequence[ReplicaCopy]") -> str:
-    """How many copies are in each state, and the rate of all together."""
+    """How many transfers are in each state, and their total rate."""
     states = ", ".join(f"{count} {state}" for state, count in Counter(map(state_text, copies)).items())
     rate = sum(copy.bytes_per_s for copy in copies)
     return f"{states}, {size_text(rate)}/s" if rate else states

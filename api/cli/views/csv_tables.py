@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 
 KEY_COLUMN = "_key"
 VALUE_COLUMN = "_value"
-"""For a value that is no JSON object."""
+"""The column for a value that is no JSON object."""
 
 COLUMNS_MAX = 16_384
-"""As many as Excel has."""
+"""The limit of Excel."""
 HEADER_CHARACTERS_MAX = 4 * MIB
 SPOOLED_BYTES_MAX = 8 * MIB
-"""More rows than this wait for their header in a temporary file."""
+"""Rows beyond this size wait for their header in a temporary file."""
 
 _KEPT_CONTROLS = re.compile(r"(\r?\n|\t)")
 
@@ -109,7 +109,7 @@ def write_table(header: Sequence[str], rows: Iterable[Iterable[Any]]) -> None:
 
 
 def write_records(records: Iterable["Record"], fields: Sequence[str]) -> None:
-    """With `fields` each row is written at once. Raises CommandFailed."""
+    """Write records as CSV. With `fields`, each row is written at once. Raises CommandFailed."""
     if fields:
         write_table([KEY_COLUMN, *fields], (_chosen(each, fields) for each in records))
     else:
@@ -117,7 +117,7 @@ def write_records(records: Iterable["Record"], fields: Sequence[str]) -> None:
 
 
 def _chosen(record: "Record", fields: Sequence[str]) -> Iterator[Any]:
-    """A path through an array may lead to several values."""
+    """The key and the chosen fields of a record. A path through an array may lead to several values."""
     yield _text_of(record.key)
     document = _object_in(record.value)
     for field in fields:
@@ -126,7 +126,7 @@ def _chosen(record: "Record", fields: Sequence[str]) -> Iterator[Any]:
 
 
 def _write_all_fields(records: Iterable["Record"]) -> None:
-    """The last record may bring a new column, so no row can be written before it."""
+    """Write a column for every field. The last record may bring a new one, so all rows are spooled first."""
     output = CsvOutput()
     places: dict[str | None, int] = {}
     characters = 0

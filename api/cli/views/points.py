@@ -75,7 +75,7 @@ def series_json(series: "ListedSeries") -> Json:
 
 
 def series_lines(listed: Sequence["ListedSeries"], oldest_backup_ms: int = 0) -> Iterator[str]:
-    """One line for the points that can be restored from one gap to the next."""
+    """One line for each run of restore points between two gaps, and notes on those that can't be restored."""
     runs = [(run, series) for series in listed for run in series.restorable]
     starts = [position for position, (run, _) in enumerate(runs) if run.follows_gap or not position]
     for start, stop in pairwise([*starts, len(runs)]):

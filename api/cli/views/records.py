@@ -133,7 +133,7 @@ def age_text(behind_ms: int | None) -> str:
 
 
 def record_table(record: "Record") -> "RenderableType":
-    """For a pipe or a file, in which each field has one line."""
+    """A record for a pipe or a file, with one line for each field."""
     fields = [("key", printable(record.key)), ("value", printable(record.value)), *record_facts(record, printable)]
     return with_hint_if_cut(field_table(fields), [record.key, record.value])
 
@@ -246,7 +246,7 @@ def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
 
 
 def guarded_view(records: Sequence["Record"], read_token: str) -> OutputView:
-    """The token is in the first line of plain output, because there may be no record."""
+    """Records with their read token. In plain output it is the first line, because there may be no record."""
 
     def table() -> "RenderableType":
         from rich.console import Group
@@ -313,7 +313,7 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
 
 
 def query_explanation_view(explained: "QueryExplanation", *, is_chosen: bool = False) -> OutputView:
-    """`is_chosen` says that the cluster has chosen the index, or a scan."""
+    """The plan and the work of a query. `is_chosen` says that the cluster has chosen the index, or a scan."""
     names = ", ".join(printable(each.encode()) for each in explained.indexes or [explained.index])
     rows = [("index", names or "none, a scan")] if is_chosen else []
     if (explained.index or not is_chosen) and len(explained.indexes) < 2:

@@ -42,7 +42,7 @@ def usage_table(usage: "Usage") -> "RenderableType":
 
 
 def tree_rows(usage: "PrefixUsage", indent: str) -> Iterator[tuple[str, int, int, int]]:
-    """A last row has the rest of the records, so that the rows below a prefix add up to it."""
+    """The rows for a prefix and its children. A last row has the other records, so that the rows add up."""
     yield indent + prefix_text(usage.prefix), usage.records, usage.bytes, usage.index_bytes
     children = usage.children
     for child in children:
