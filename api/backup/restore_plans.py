@@ -196,9 +196,8 @@ class RestorePlanner:
         for problem in status.problems:
             if problem.reason in ("FROZEN", "STANDBY", "STANDBY_INCOMPLETE"):
                 raise RestoreRefused(f"{problem.message}. Promote or unfreeze it before a restore")
-            if (
-                problem.reason == Reason.DISK_FULL and status.health == "NOT_SERVING"
-            ):  # it would serve only the deletion
+            # Such a cluster would carry out the deletion, and refuse the writes.
+            if problem.reason == Reason.DISK_FULL and status.health == "NOT_SERVING":
                 raise RestoreRefused(f"{problem.message}. Add space, or delete records, before a restore")
         return status.feature_level
 

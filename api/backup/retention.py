@@ -157,7 +157,7 @@ def prunable_backups(
         exempt=exempt,
     )
     if keep_within:
-        rule = with_sure_ages(rule, backups, keep_within, events)
+        rule = with_log_time_ages(rule, backups, keep_within, events)
     if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
         backups = with_newest_verified(destination, backups, exempt, events)
         if reader.series and last_base_of_points(backups):
@@ -177,7 +177,7 @@ def prunable_backups(
     return [replace(each, expired_s=expired_s) for each in prunable]
 
 
-def with_sure_ages(
+def with_log_time_ages(
     rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
 ) -> "RetentionRule":
     """The rule, changed to also keep the backups that are old by the clock but not by log time."""

@@ -237,16 +237,16 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
 def test_a_standby_waits_for_a_slow_export_but_not_for_a_dead_one(pair, monkeypatch):
     calls = pair.target.admin.backups
     pair.copy()
-    monkeypatch.setattr(whole_instants, "WISH_MS", 1_000)
+    monkeypatch.setattr(whole_instants, "PAUSE_LEASE_MS", 1_000)
     monkeypatch.setattr(whole_instants, "RENEWAL_S", 0.05)
 
     def wait_for_end():
-        wait_until(lambda: not calls.state().is_whole_point_awaited, "the wish has ended")
+        wait_until(lambda: not calls.state().is_whole_point_awaited, "the pause has ended")
 
-    whole_instants.between_points(pair.target, pair.notes.append)  # as if it was killed then
+    whole_instants.begin_between_points(pair.target, pair.notes.append)  # as if it was killed then
     wait_for_end()
-    with whole_instants.renewed_wish(pair.target):
-        wait_until(lambda: calls.state().is_whole_point_awaited, "the wish is renewed")
+    with whole_instants.renewing_pause(pair.target):
+        wait_until(lambda: calls.state().is_whole_point_awaited, "the pause is renewed")
     assert not calls.state().is_whole_point_awaited
 
 

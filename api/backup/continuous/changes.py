@@ -18,7 +18,7 @@ from .spool import Spool
 from .timeline import Series
 
 
-class Walk(NamedTuple):
+class AddedPoints(NamedTuple):
     """The number of restore points whose changes were added, and the oldest of them."""
 
     points: int
@@ -41,50 +41,50 @@ class ChangesReader:
         self._destination = destination
         self._known = known
 
-    def add(self, last: BackupPoint, marker: int, spool: Spool) -> Walk:
+    def add(self, last: BackupPoint, marker: int, spool: Spool) -> AddedPoints:
         """Add all changes from the snapshot at `marker` up to `last`, series by series, the newest first."""
         count = 0
         while True:
-            walk = self._add_series(last, marker, spool)
-            count += walk.points
-            if walk.first.since <= marker:
-                return Walk(count, walk.first)
-            if walk.first.previous is None:
+            added = self._add_series(last, marker, spool)
+            count += added.points
+            if added.first.since <= marker:
+                return AddedPoints(count, added.first)
+            if added.first.previous is None:
                 raise BackupDamaged(
-                    f"the changes before {walk.first.name} are in backup {last.base}, not in a restore point"
+                    f"the changes before {added.first.name} are in backup {last.base}, not in a restore point"
                 )
-            last = self._read(PointId.parse(walk.first.previous))
-            check_is_previous(last, walk.first)
+            last = self._read(PointId.parse(added.first.previous))
+            check_is_previous(last, added.first)
 
     def check(self, points: Iterable[PointId]) -> None:
         """Read each restore point's own change files, which `add` skips where a series has merged changes."""
         for _ in self._changes(side_by_side(self._read, points)):
             pass
 
-    def _add_series(self, last: BackupPoint, marker: int, spool: Spool) -> Walk:
+    def _add_series(self, last: BackupPoint, marker: int, spool: Spool) -> AddedPoints:
         earlier = self._points_before(PointId.parse(last.name)) if last.since > marker else []
         if earlier and earlier[0].number == 0:
             with suppress(BackupDamaged):  # not every series has merged changes, and its points have the same
                 if (first := self._read(earlier[0])).marker > marker:
                     spool.add_missing(self._chunk((last, MERGED_CHUNK)))
-                    return Walk(len(earlier) + 1, first)
-        walk = Walk(1, last)
+                    return AddedPoints(len(earlier) + 1, first)
+        added = AddedPoints(1, last)
 
         def needed() -> Iterator[BackupPoint]:
-            nonlocal walk
+            nonlocal added
             yield last
             for point in side_by_side(self._read, reversed(earlier)):
-                if point.name != walk.first.previous:  # then `add` names the missing one
+                if point.name != added.first.previous:  # then `add` names the missing one
                     return
-                check_is_previous(point, walk.first)
-                walk = Walk(walk.points + 1, point)
+                check_is_previous(point, added.first)
+                added = AddedPoints(added.points + 1, point)
                 yield point
                 if point.since <= marker:
                     return
 
         for records in self._changes(needed()):
             spool.add_missing(records)
-        return walk
+        return added
 
     def _points_before(self, last: PointId) -> Sequence[PointId]:
         if (known := self._known.get(last.series)) is not None and known.is_listed:

@@ -215,14 +215,14 @@ class Archiver:
 
     def store_point(self, stop: Event | None = None) -> BackupPoint:
         """Take a restore point and store it durably. If the cluster has lost the changes, a backup is made first."""
-        self._check_is_only_one()
+        self._check_not_superseded()
         stored = self._stored or self._find_start(lost=None)
         if self._stored is None:
             self._warn_of_shared_slot(stored.journal)
             self._warn_of_late_clock()
         while (point := self._point_after(stored)) is None or not self._can_be_restored(point):
             lost = stored if point is None else stored_point(point)
-            self._check_is_only_one()
+            self._check_not_superseded()
             stored = self._find_start(lost=lost, stop=stop)
         self._stored = stored_point(point)
         self._patience.call(self._calls.record_point, point.created_ms, slot=self._slot, journal=point.journal)
@@ -260,7 +260,7 @@ class Archiver:
             self._events.note(f"warning: the restore points can't be restored, so a backup is made: {problem}")
         return not problem
 
-    def _check_is_only_one(self) -> None:
+    def _check_not_superseded(self) -> None:
         if self._series_id and (newest := max(series_ids(self._destination), default="")) != self._series_id:
             if newest < self._series_id:  # as if a volume was unmounted
                 raise BackupDamaged(f"{self._series_id} has vanished from {self._destination}")
@@ -324,7 +324,7 @@ class Archiver:
         while time.monotonic() < ends_at and self._patience.call(self._calls.mode).kind == ClusterMode.KIND_NORMAL:
             if stop.wait(MODE_POLL_S):
                 raise Stopped
-        self._check_is_only_one()
+        self._check_not_superseded()
 
     def _make_base(self, *, new_cluster: bool) -> BackupManifest:
         while True:

@@ -58,7 +58,7 @@ def keep_standby(
     try:
         standby = begin_standby(client, destination, point, patience, options, events)
         events.note(f"the standby has the state of {time_text(point.created_ms)}, and follows {destination}")
-        while not stop.is_set() and may_go_on(client, standby, patience, stop):
+        while not stop.is_set() and is_still_in_charge(client, standby, patience, stop):
             if (newest := newest_point_after(destination, point.name)) is None:
                 stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
             elif not standby.has(point := newest.read()):
@@ -73,7 +73,7 @@ def keep_standby(
         events.note("`ringhold backup promote` has taken over the standby")
 
 
-def may_go_on(client: Client, standby: Standby, patience: Patience, stop: Event) -> bool:
+def is_still_in_charge(client: Client, standby: Standby, patience: Patience, stop: Event) -> bool:
     """Whether this process is still in charge. It first waits while a backup or an export takes its snapshot."""
     give_up_at = time.monotonic() + BEGIN_TIMEOUT_S
     while (state := patience.call(client.admin.backups.state)).mode.step == standby.mode.step:
@@ -117,7 +117,7 @@ def begin_standby(
     if is_new and not options.overwrite and call(has_records, client, b""):
         raise RestoreRefused(NOT_EMPTY)
     if is_new:
-        position = call(with_first_rules, client, position, point, move, options, events)
+        position = call(initial_position, client, position, point, move, options, events)
     gains_users = options.with_users and not position.with_users
     if gains_users:
         events.note("warning: the last run had --no-users and this one has not, so the users are copied from now on")
@@ -142,7 +142,7 @@ def begin_standby(
     return standby
 
 
-def with_first_rules(
+def initial_position(
     client: Client,
     position: StandbyPosition,
     point: BackupPoint,

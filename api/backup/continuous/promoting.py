@@ -68,7 +68,7 @@ def promote_standby(
     planned, target = planner.wait_for_target(wait_s)
     standby = take_over(planner, must_be_whole=destination is None and not force)
     try:
-        with undone_by_errors(standby):
+        with given_up_on_error(standby):
             if standby.mode.step != planned.mode.step + 1:  # `restore --follow` has gone on since the plan
                 target = planner.target_for(standby)
             for warning in planner.describe(standby, target).warnings:
@@ -109,7 +109,7 @@ def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
 
 
 @contextmanager
-def undone_by_errors(standby: Standby) -> Iterator[None]:
+def given_up_on_error(standby: Standby) -> Iterator[None]:
     """Mark the promotion as given up if the block fails, so that `restore --follow` can be started again."""
     try:
         yield

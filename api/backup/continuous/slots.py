@@ -61,7 +61,7 @@ def stop_following(
         names = [slot] if check_slot_name(slot) in (*slots, UNNAMED_SLOT) else []
         problem = f"this cluster has no slot {slot}"
     elif destination is not None:
-        names = end_at(client, destination, slots)
+        names = end_journals_and_find_slots(client, destination, slots)
         problem = f"{destination} has no continuous backup of this cluster"
     else:
         raise InvalidBackupOptions("name the destination, or its slot with --slot")
@@ -75,7 +75,7 @@ def stop_following(
     (events or BackupEvents()).note("warning: a `follow` that still runs gets its slot back: end it, and repeat this")
 
 
-def end_at(client: Client, destination: BackupDestination, slots: dict[str, bytes]) -> list[str]:
+def end_journals_and_find_slots(client: Client, destination: BackupDestination, slots: dict[str, bytes]) -> list[str]:
     """End the journals that a destination names, and return its slots."""
     default = default_slot(destination)
     try:

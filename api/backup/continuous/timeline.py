@@ -100,7 +100,7 @@ class Timeline:
         states = [
             each for each in states if not each.backup or (not only_points and backup_id in (None, each.backup.id))
         ]
-        state, warnings = named_by(states, at_ms)
+        state, warnings = state_at_time(states, at_ms)
         position = -1 if state is None else states.index(state)
         following = next((each for each in states[position + 1 :] if each.point and not each.is_aside), None)
         if state is None and only_points:
@@ -213,13 +213,14 @@ def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterato
             )
 
 
-def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[str]]:
+def state_at_time(states: Sequence[State], at_ms: int) -> tuple[State | None, list[str]]:
     """The state that a time names, with warnings.
 
     After a clock has stepped back, two states can claim one time. The earlier one is preferred, because the later one
     may contain the mistake that the restore is meant to undo.
     """
     line = [each for each in states if not each.is_aside]
+    # `first` is the last state before the times first pass `at_ms`, and `last` the very last one up to that time.
     first = next(reversed(list(takewhile(lambda each: each.created_ms <= at_ms, line))), None)
     last = next((each for each in reversed(line) if each.created_ms <= at_ms), None)
     if first is not None and first.created_ms == at_ms:
@@ -246,22 +247,22 @@ def timeline_of(listing: Listing) -> Timeline:
     """Places each backup among the restore points, and finds the bases of each restore point."""
     line = PointLine(listing)
     placed: dict[int, list[BackupManifest]] = {}
-    joined: dict[PointId, list[Base]] = {}
+    new_bases: dict[PointId, list[Base]] = {}
     bases: dict[str, list[Base]] = {}
     position = 0
     for backup in listing.backups:
-        position, joins = line.place(backup, position)
+        position, starts = line.place(backup, position)
         placed.setdefault(position, []).append(backup)
-        for point, base in joins:
+        for point, base in starts:
             if has_same_key(backup, line.series[base.series].head):
                 bases.setdefault(backup.id, []).append(base)
                 if point is not None:
-                    joined.setdefault(point, []).insert(0, base)
+                    new_bases.setdefault(point, []).insert(0, base)
     states: list[State] = []
-    points = list(line.states(joined))
+    points = list(line.states(new_bases))
     for position in range(len(points) + 1):
         for backup in placed.get(position, ()):
-            set_replaced_aside(states, backup)
+            set_aside_replaced_points(states, backup)
             # The machine of a scheduled backup has another clock, which must not hide the points around it.
             is_among_points = 0 < position < len(points) and len(points[position].bases) > 1
             is_aside = is_among_points and not (
@@ -277,7 +278,7 @@ def has_same_key(backup: BackupManifest, head: SeriesHead | None) -> bool:
     return head is None or not backup.key_id or head.key_id in (b"", backup.key_id)
 
 
-def set_replaced_aside(states: list[State], backup: BackupManifest) -> None:
+def set_aside_replaced_points(states: list[State], backup: BackupManifest) -> None:
     """Set aside the restore points that an archiver stored after another cluster's `backup` had taken over."""
     for position in reversed(range(len(states))):
         state = states[position]
@@ -285,6 +286,14 @@ def set_replaced_aside(states: list[State], backup: BackupManifest) -> None:
             return
         if has_replaced(backup, state.head.cluster_id, state.head.base):
             states[position] = state._replace(is_aside=True)
+
+
+class SeriesSpan(NamedTuple):
+    """A series, and the positions of its restore points in a PointLine."""
+
+    series: Series
+    head: SeriesHead
+    positions: range
 
 
 class PointLine:
@@ -303,12 +312,12 @@ class PointLine:
                 if series.points:
                     self._continued_at.setdefault(previous.series, previous)
         self._points: list[PointId] = []
-        self._spans: list[tuple[Series, SeriesHead, range]] = []
+        self._spans: list[SeriesSpan] = []
         for _, series in sorted(self.series.items()):
             start = len(self._points)
             self._points += series.points
             if series.head and series.points:
-                self._spans.append((series, series.head, range(start, len(self._points))))
+                self._spans.append(SeriesSpan(series, series.head, range(start, len(self._points))))
 
     def _add_named(self, point: PointId) -> None:
         series = self.series.get(point.series) or Series(id=point.series, head=None)
@@ -322,18 +331,20 @@ class PointLine:
         `earliest` is the position of the previous backup. Without a head that names the backup, the range from `low` to
         `high` is narrowed by what the backup and the markers say, and then its time decides.
         """
-        witnesses = [(series, span) for series, head, span in self._spans if head.begins_with(backup)]
-        if witnesses:
-            return witnesses[0][1].start, [(first_of(each), Base(backup, each.id, True)) for each, _ in witnesses]
+        if proven := [each for each in self._spans if each.head.begins_with(backup)]:
+            starts = [(first_of(each.series), Base(backup, each.series.id, is_proven=True)) for each in proven]
+            return proven[0].positions.start, starts
         high = next((span.start for _, head, span in self._spans if head.base >= backup.id), len(self._points))
-        before = [each for each in self._spans if each[2].stop <= high]
+        before = [each for each in self._spans if each.positions.stop <= high]
         stored = bisect_right(self._points, PointId.parse(backup.after)) if backup.after else 0
         replaced = [span.stop for _, head, span in before if has_replaced(backup, head.cluster_id, head.base)]
         low = min(high, max([earliest, stored, *replaced]))
         # Only the journal that began last can have been running.
-        of_journal = [each for each in before if each[1].base == before[-1][1].base and each[2].stop >= stored]
-        found = next((each for each in reversed(of_journal) if each[1].may_contain(backup)), None)
-        if found is None or (backup.instant and found[1].witnessed is not None):
+        of_journal = [
+            each for each in before if each.head.base == before[-1].head.base and each.positions.stop >= stored
+        ]
+        found = next((each for each in reversed(of_journal) if each.head.may_contain(backup)), None)
+        if found is None or (backup.instant and found.head.witnessed is not None):
             if backup.instant:
                 high = min(high, low + 1)  # one point may have been taken and not yet stored
             return self._by_time(backup, low, high), []
@@ -350,7 +361,7 @@ class PointLine:
     def _by_time(self, backup: BackupManifest, low: int, high: int) -> int:
         return next((at for at in range(low, high) if self._points[at].created_ms >= backup.created_ms), high)
 
-    def states(self, joined: Mapping[PointId, Sequence[Base]]) -> Iterator[State]:
+    def states(self, new_bases: Mapping[PointId, Sequence[Base]]) -> Iterator[State]:
         """The state of each restore point. A point inherits the bases of its predecessor, unless a file is missing."""
         named: dict[str | None, State] = {}
         for _, series in sorted(self.series.items()):
@@ -367,8 +378,8 @@ class PointLine:
                 if series.is_listed and point.number > number:
                     bases = ()
                     problem = hole = f"point {point.number - 1:06} of {series.id} is missing"
-                if point in joined:
-                    bases = (*joined[point], *bases)
+                if point in new_bases:
+                    bases = (*new_bases[point], *bases)
                 if point.number in series.missing:
                     bases, problem = (), series.missing[point.number]
                 number = point.number + 1

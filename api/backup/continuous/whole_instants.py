@@ -1,12 +1,13 @@
-"""Takes an instant that has whole transactions, also in a standby, which applies a point record by record.
+"""Takes a consistent snapshot that has only whole transactions, even if the cluster is a standby.
 
-A standby takes a step of its mode before and after each point. So an instant is whole if the same step, with a whole
-point, is seen before it and after it.
+A standby applies a restore point record by record, so meanwhile it has half of some transactions. Before and after each
+restore point it raises its *step*, a counter in the cluster mode. So the reader asks the standby to pause, waits until
+no restore point is partly applied, takes the snapshot, and keeps it if the step has not changed in the meantime.
 """
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from threading import Event, Thread
 
 from ...client import Client
@@ -17,12 +18,12 @@ from .modes import position_of
 from .moments import time_text
 
 WAIT_S_MAX = 60.0
-"""A standby that needs longer for one point has probably lost its process."""
+"""How long to wait for the end of a restore point. After that, the process that applies it has probably died."""
 
 POLL_S = 0.1
 
-WISH_MS = 5_000
-"""For so long after its reader was killed, a standby waits. The wish is renewed, because an instant can take longer."""
+PAUSE_LEASE_MS = 5_000
+"""How long a request to pause lasts unless it is renewed, so that a reader that dies does not stop the standby."""
 
 RENEWAL_S = 1.0
 
@@ -37,23 +38,24 @@ def is_of_standby(begun: BeginInstantResponse) -> bool:
 
 
 def begin_whole_instant(client: Client, note: Callable[[str], object] = lambda _text: None) -> BeginInstantResponse:
-    """Raises Conflict (POINT_INCOMPLETE) and other RingholdError."""
+    """Take a snapshot with whole transactions. Raises Conflict (POINT_INCOMPLETE) and other RingholdError."""
     begun = begin_instant(client)
     if not is_of_standby(begun):
         return begun
-    LeasedInstant(client, begun.instant).end()
-    with renewed_wish(client):
-        return between_points(client, note)
+    LeasedInstant(client, begun.instant).end()  # it may have a partly applied restore point
+    with renewing_pause(client):
+        return begin_between_points(client, note)
 
 
 @contextmanager
-def renewed_wish(client: Client) -> Iterator[None]:
+def renewing_pause(client: Client) -> Iterator[None]:
+    """Keep asking the standby not to begin another restore point, and let it continue when the block ends."""
     has_ended = Event()
 
     def renew() -> None:
         while not has_ended.wait(RENEWAL_S):
-            with suppress(RingholdError):  # if the standby goes on, its step shows that
-                client.admin.backups.state(wants_whole_point_ms=WISH_MS, timeout=WISH_MS / 1000)
+            with suppress(RingholdError):  # if the standby continues too early, its step shows that
+                client.admin.backups.state(wants_whole_point_ms=PAUSE_LEASE_MS, timeout=PAUSE_LEASE_MS / 1000)
 
     renewing = Thread(target=renew, name="wish", daemon=True)
     renewing.start()
@@ -62,29 +64,36 @@ def renewed_wish(client: Client) -> Iterator[None]:
     finally:
         has_ended.set()
         renewing.join()
-        with suppress(RingholdError):  # then the wish ends by itself
+        with suppress(RingholdError):  # then the pause ends with its lease
             client.admin.backups.state(wants_whole_point_ms=0)
 
 
-def between_points(client: Client, note: Callable[[str], object]) -> BeginInstantResponse:
-    """A busy standby begins one point right after the other, so it is asked to wait."""
-    calls = client.admin.backups
+def begin_between_points(client: Client, note: Callable[[str], object]) -> BeginInstantResponse:
+    """Ask the standby to pause, and take a snapshot as soon as it has finished its current restore point."""
     give_up_at = time.monotonic() + WAIT_S_MAX
     while True:
-        mode = calls.state(wants_whole_point_ms=WISH_MS).mode
+        mode = client.admin.backups.state(wants_whole_point_ms=PAUSE_LEASE_MS).mode
         position = position_of(mode) if mode.kind == ClusterMode.KIND_STANDBY else None
-        if position is not None and not mode.point_ms:  # it is being filled, or was recovered
-            break
-        if position is None or position.exact_point is not None:
-            begun = begin_instant(client)
-            with ExitStack() as unless_whole:
-                unless_whole.callback(LeasedInstant(client, begun.instant).end)
-                if calls.mode().step == mode.step:
-                    unless_whole.pop_all()
-                    if position is not None:
-                        note(f"this standby has the state of {time_text(mode.point_ms)}")
-                    return begun
+        was_promoted = position is None
+        if not was_promoted and not mode.point_ms:  # it is being filled, or was recovered
+            raise error_for(Reason.POINT_INCOMPLETE, NOT_WHOLE)
+        is_partly_applied = position is not None and position.exact_point is None
+        if not is_partly_applied and (begun := begin_at_step(client, mode.step)) is not None:
+            if not was_promoted:
+                note(f"this standby has the state of {time_text(mode.point_ms)}")
+            return begun
         if time.monotonic() >= give_up_at:
-            break
+            raise error_for(Reason.POINT_INCOMPLETE, NOT_WHOLE)
         time.sleep(POLL_S)
-    raise error_for(Reason.POINT_INCOMPLETE, NOT_WHOLE)
+
+
+def begin_at_step(client: Client, step: int) -> BeginInstantResponse | None:
+    """Take a snapshot, and return it if the mode still has this step afterwards. Otherwise the snapshot is ended."""
+    begun = begin_instant(client)
+    is_same_step = False
+    try:
+        is_same_step = client.admin.backups.mode().step == step
+    finally:
+        if not is_same_step:
+            LeasedInstant(client, begun.instant).end()
+    return begun if is_same_step else None

@@ -32,7 +32,7 @@ class KeyOptions(NamedTuple):
         return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
 
 
-class Deleting(NamedTuple):
+class DeleteFlags(NamedTuple):
     """The options that delete the records instead of showing them."""
 
     delete: Annotated[bool, option("--delete", "Delete the matches instead, after confirmation.")] = False
@@ -95,7 +95,7 @@ def query_records(
     count: Annotated[bool, option("--count", "Show the number of matches instead.")] = False,
     explain: Annotated[bool, option("--explain", "Show the query plan and the work done instead.")] = False,
     read_token: Annotated[bool, option("--read-token", "Also show the token that `txn` can compare.")] = False,
-    deleting: Deleting,
+    deleting: DeleteFlags,
 ) -> None:
     """Find JSON records by a filter.
 

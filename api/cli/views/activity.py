@@ -32,12 +32,11 @@ class NodeRates(NamedTuple):
 
 
 def rates_of(before: "NodeActivity | None", now: "NodeActivity") -> NodeRates:
-    if (
-        before is None
-        or not before.uptime_s < now.uptime_s
-        or before.operations > now.operations
-        or not len(before.latency_counts) == len(now.latency_counts) == len(now.latency_bounds_s) + 1 > 1
-    ):
+    if before is None:
+        return NodeRates(now.name, now.stored_bytes)
+    is_same_process = before.uptime_s < now.uptime_s and before.operations <= now.operations
+    has_same_buckets = len(before.latency_counts) == len(now.latency_counts) == len(now.latency_bounds_s) + 1 > 1
+    if not (is_same_process and has_same_buckets):
         return NodeRates(now.name, now.stored_bytes)
     seconds, bounds_s = now.uptime_s - before.uptime_s, (*now.latency_bounds_s, now.latency_bounds_s[-1])
     summed = list(accumulate(new - old for old, new in zip(before.latency_counts, now.latency_counts, strict=True)))

@@ -99,7 +99,8 @@ def nodes_table(status: "ClusterStatus", wide: bool) -> "RenderableType":
     """All nodes that are not removed. Without `wide`, zones and lag, the table fits 80 characters."""
     nodes = [each for each in status.nodes if each.node.state != "REMOVED"]
     has_values = {"zone": any(each.node.zone for each in nodes), "behind": any(each.entries_behind for each in nodes)}
-    columns = {name: column for name, column in COLUMNS.items() if wide or not column[0] or has_values.get(name)}
+    shown = [name for name, (is_hidden, _, _) in COLUMNS.items() if wide or not is_hidden or has_values.get(name)]
+    columns = {name: COLUMNS[name] for name in shown}
     table = borderless_table()
     for name, (_, is_figure, _) in columns.items():
         table.add_column(name, justify="right" if is_figure else "left")
