@@ -117,12 +117,10 @@ class GossipAgent:
 
     @property
     def health_score(self) -> int:
-        """See `Membership.health_score`."""
         return self._core.health_score
 
     @property
     def updates_refused(self) -> int:
-        """See `Membership.updates_refused`."""
         return self._core.updates_refused
 
     def members(self) -> tuple[Member, ...]:
@@ -130,7 +128,6 @@ class GossipAgent:
         return self._core.members()
 
     def member(self, node_id: str) -> Member | None:
-        """The member with this id. None if there is none."""
         return self._core.member(node_id)
 
     def is_reachable(self, node_id: str) -> bool:

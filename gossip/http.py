@@ -81,7 +81,6 @@ class ClusterGuard:
         self._cluster_id = cluster_id
 
     def join(self, cluster_id: str) -> None:
-        """Record the id of the cluster that this node has joined."""
         self._cluster_id = cluster_id
 
     def headers(self) -> dict[str, str]:
@@ -214,7 +213,6 @@ class HttpGossipTransport:
         self._session: ClientSession | None = None
 
     async def close(self) -> None:
-        """Closes all connections."""
         if self._session is not None:
             await self._session.close()
 

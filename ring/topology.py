@@ -172,7 +172,6 @@ class Topology:
         _check_size(self)
 
     def node(self, node_id: str) -> NodeRecord | None:
-        """The node with this id. None if there is none."""
         at = bisect_left(self.nodes, node_id, key=attrgetter("id"))
         return self.nodes[at] if at < len(self.nodes) and self.nodes[at].id == node_id else None
 

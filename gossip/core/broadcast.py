@@ -31,7 +31,6 @@ class BroadcastQueue:
         self._entries[update.member.node.id] = _Entry(update, 0, self._number)
 
     def remove(self, node_id: str) -> None:
-        """Removes the update of a member, if there is one."""
         self._entries.pop(node_id, None)
 
     def take(self, count_max: int, transmissions_max: int) -> tuple[MemberUpdate, ...]:

@@ -64,7 +64,6 @@ class Member:
 
     @property
     def rank(self) -> MergeRank:
-        """The position in the merge order."""
         return self.generation, self.nonce, self.incarnation, self.state
 
     @property

@@ -159,7 +159,6 @@ class Membership:
         return tuple(sorted([self._local, *self._table.members()], key=lambda member: member.node.id))
 
     def member(self, node_id: str) -> Member | None:
-        """The member with this id. None if there is none."""
         return self._local if node_id == self._local.node.id else self._table.member(node_id)
 
     def handle(self, event: Event, now: float) -> list[Effect]:

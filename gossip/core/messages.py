@@ -27,7 +27,6 @@ class Digest:
 
     @property
     def rank(self) -> MergeRank:
-        """The position in the merge order."""
         return self.generation, self.nonce, self.incarnation, self.state
 
 

@@ -26,11 +26,9 @@ class MemberTable:
         return self._reachable_count
 
     def update(self, node_id: str) -> MemberUpdate | None:
-        """The update of this node. None if there is none."""
         return self._updates.get(node_id)
 
     def member(self, node_id: str) -> Member | None:
-        """The member with this id. None if there is none."""
         known = self._updates.get(node_id)
         return known.member if known else None
 
@@ -42,7 +40,6 @@ class MemberTable:
         return [member for member in self.members() if member.is_reachable]
 
     def in_state(self, *states: MemberState) -> Iterator[Member]:
-        """The members in one of the states."""
         return (member for member in self.members() if member.state in states)
 
     def put(self, update: MemberUpdate) -> None:

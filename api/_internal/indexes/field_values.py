@@ -65,7 +65,7 @@ class MemberReader:
         self._decode = msgspec.json.Decoder(members).decode
 
     def read(self, text: bytes | str) -> Sequence[Raw]:
-        """Raises msgspec.DecodeError."""
+        """The named members of one object, by their `positions`. Raises msgspec.DecodeError."""
         return astuple(self._decode(text))
 
     def read_all(self, texts: Iterable[bytes | str]) -> list[Sequence[Raw]]:

@@ -149,7 +149,6 @@ def _value_deriver_of(*definitions: IndexDefinition) -> ValueDeriver:
 
 @lru_cache(maxsize=2 * DEFINITIONS_MAX)
 def deriver_of(*definitions: IndexDefinition) -> Deriver:
-    """A shared Deriver."""
     return Deriver(definitions)
 
 

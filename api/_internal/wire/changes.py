@@ -46,7 +46,6 @@ def check_operation_count(count: int) -> None:
 
 
 def check_node_name(name: str) -> None:
-    """Raises InvalidRequest if no node can have this name."""
     if not name:
         raise change_invalid("the name of a node is missing")
     if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
@@ -54,7 +53,6 @@ def check_node_name(name: str) -> None:
 
 
 def check_replication_factor(number: int) -> None:
-    """Raises InvalidRequest if the replication factor is out of range."""
     if not 1 <= number <= REPLICATION_FACTOR_MAX:
         raise change_invalid(f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {number}")
 
@@ -72,7 +70,6 @@ def check_heal_after(seconds: float) -> None:
 
 
 def check_host(host: str) -> None:
-    """Raises InvalidRequest if no node can have this host."""
     if not 0 < len(host) <= HOST_CHARACTERS_MAX or not host.isprintable():
         raise change_invalid(f"{host[:HOST_CHARACTERS_MAX]!a} is not a valid host")
 

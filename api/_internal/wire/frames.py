@@ -79,7 +79,7 @@ def encode_hello(hello: NodeHello) -> bytes:
 
 
 def decode_hello(frame: Frame) -> NodeHello:
-    """Raises InvalidFrame."""
+    """Parses the first frame of a node. Raises InvalidFrame."""
     _, kind, _, _, body = frame
     if kind != HELLO:
         raise InvalidFrame("the first frame is no hello")
@@ -94,7 +94,7 @@ def encode_headers(headers: Sequence[tuple[str, str]]) -> bytes:
 
 
 def decode_headers(body: bytes) -> list[tuple[str, str]]:
-    """Raises InvalidFrame."""
+    """Parses the body of a HEADERS frame. Raises InvalidFrame."""
     try:
         return msgspec.json.decode(body, type=list[tuple[str, str]])
     except (msgspec.DecodeError, UnicodeError) as error:
