@@ -12,7 +12,7 @@ from model.test_query_objects import OPEN, Task, everywhere, rank_of, tasks_thro
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncCollection, Index, InvalidRequest, ModelMismatch, Set
-from ringhold.api.client._async.collection_actions import AsyncModelActions
+from ringhold.api.client._async.collection_queries import AsyncModelSource
 
 pytestmark = pytest.mark.long
 
@@ -177,7 +177,7 @@ async def test_workers_that_skip_locked_records_get_different_ones_without_confl
         waiting = query(OPEN, order_by="-rank")
         with pytest.raises(TypeError, match="skip_locked"):
             await waiting.patch_first(TAKEN, skip_locked="yes")
-        monkeypatch.delattr(AsyncModelActions, "_store_first")  # where a collection competes for the first match
+        monkeypatch.delattr(AsyncModelSource, "_store_first")  # where a collection competes for the first match
         taken = await asyncio.gather(*(waiting.patch_first(TAKEN, skip_locked=True) for _ in range(4)))
         assert sorted(map(rank_of, taken)) == [2, 3, 4, 5]
         assert rank_of(await waiting.patch_first(TAKEN, skip_locked=True)) == 1

@@ -117,7 +117,7 @@ from .paging import (
     value_counts,
 )
 from .queries import AsyncQuery
-from .query_actions import AsyncStoredActions
+from .query_sources import AsyncStoredSource
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from .run import Result, read_and_write
 from .sampler import Scope
@@ -836,13 +836,15 @@ class AsyncClient:
         diagnostics = diagnostics_of(self, criteria, timeout)
         diagnostics.has_model = isinstance(filter, wire.CheckedFilter)
         diagnostics.may_sample = not (page_token or limit == 0 or pages.stale)
-        return AsyncQuery(
+        source = AsyncStoredSource(
+            client=self,
+            criteria=criteria,
             pages=pages,
             page_token=page_token,
             diagnostics=diagnostics,
-            actions=AsyncStoredActions(client=self, diagnostics=diagnostics, criteria=criteria, timeout_s=timeout_s),
-            send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
+            timeout_s=timeout_s,
         )
+        return AsyncQuery(source)
 
     async def aggregate(
         self,

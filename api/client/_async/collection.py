@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
@@ -31,7 +30,6 @@ from ..._internal.indexes.selections import check_whole_index
 from ..._internal.program_warnings import warn_program
 from ..._internal.wire.hash_tags import tag_of
 from ...errors import (
-    AccessDenied,
     ConditionNotMet,
     InvalidRequest,
     KeyNotFound,
@@ -39,8 +37,7 @@ from ...errors import (
     RingholdError,
     format_key,
 )
-from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
 from .._core import wire
 from .._core.call_rules import values_in
 from .._core.declared_indexes import DeclaredIndex
@@ -105,9 +102,8 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
-from .collection_actions import AsyncModelActions, snapshot_of
 from .collection_deletes import AsyncDeletion
-from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
+from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
     Counts,
     aggregate_in_nodes,
@@ -115,7 +111,6 @@ from .collection_matches import (
     count_tested,
     count_values,
     counted_by_nodes,
-    counted_in_one_scan,
     pages_of,
     pages_with_warning,
     records_of,
@@ -124,6 +119,7 @@ from .collection_matches import (
     tested,
     walked,
 )
+from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
 from .deprecated import add_to_collection
 from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults
@@ -839,121 +835,16 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         """
         check_options(options, PlannedOptions.__optional_keys__)
         check_on_mismatch(on_mismatch)
-        may_scan = options.get("allow_scan", False)
-        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by, may_scan=may_scan)
-        query = partial(self._stored_query, **options)
-        wanted = selection.filter
-        criteria = selection.criteria()
-        results = tested(
-            wanted,
-            lambda: query(**criteria),
-            lambda: query(**selection.criteria_with_scan()),
-            lambda: query(**selection.earlier_criteria()),
+        source = AsyncModelSource(
+            collection=self,
+            keys=self._keys,
+            indexes=self._indexes,
+            filter=filter,
+            order_by=order_by,
+            on_mismatch=on_mismatch,
+            options=options,
         )
-
-        convert = self._converter(on_mismatch, wanted)
-
-        def in_order(record: Record) -> "Record[Model, Key] | None":
-            if (found := convert(record)) is not None:
-                selection.order.check_next(found.value, record.key)
-            return found
-
-        async def check_order(page: list[Any]) -> None:
-            if times := await self._indexes.times_of_order(selection, options.get("timeout")):
-                may_ascend = selection.order.is_mixed or not selection.order.is_descending
-                warn_of_order(times, page, has_later=may_ascend and bool(results.next_page_token))
-
-        timeout = options.get("timeout")
-        results._sent_through(
-            lambda: AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).fetch
-        )
-        if selection.order.times:
-            results._after_each_page(check_order)
-        results._set_selects_all(filter in (None, {}, "{}"))
-        if selection.order.condition:  # the query may read that whole index, which serves no count
-            results._count = partial(self._count_planned, selection, {**options, "allow_scan": True})
-        elif not wanted.is_plain:
-            results._count = partial(self._count_planned, selection, options)
-        arguments = {"order_by": order_by, "on_mismatch": on_mismatch}
-        results._actions = actions = AsyncModelActions(
-            collection=self, filter=snapshot_of(filter), selection=selection, options=options, arguments=arguments
-        )
-        results._anew = actions.anew
-        results._is_lookup = wanted.is_lookup
-        return results._of_records(in_order if selection.order.paths else convert)
-
-    async def _delete_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
-        """See `delete_range` for records that do not fit."""
-        selection.filter.check_for_changes()
-        options = {**options, "consistency": "linearizable"}
-
-        async def delete(chosen: PlannedSelection) -> int:
-            if selection.filter.is_plain:
-                return await self._unordered(chosen, options)(chosen.criteria()["filter"]).delete()
-            await check_readings(selection.filter, partial(self._unordered(chosen, options), chosen.filter.sent))
-            is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, selection.filter)
-            deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
-            return await deletion.run(partial(self._walked, chosen, options, partial(self._each_once, chosen, options)))
-
-        probe = partial(self._probe, options)
-        return await self._indexes.planned(selection, delete, options.get("timeout"), probe=probe)
-
-    async def _probe(self, options: Mapping[str, Any], chosen: PlannedSelection) -> None:
-        """Raises InvalidRequest if no index serves the selection."""
-        with suppress(AccessDenied):  # the call itself decides which rights it needs
-            await self._unordered(chosen, options)(chosen.filter.sent)._next_page()
-
-    def _stored_query(self, **arguments: Any) -> AsyncQuery[Record]:
-        """The model has chosen the types of the operands, so the client's warning about them does not apply."""
-        results = self.client.query(**arguments)
-        results._diagnostics.has_model = True
-        results._set_selects_all(False)  # the client may test more than it sends
-        return results
-
-    def _unordered(self, selection: PlannedSelection, options: Mapping[str, Any]) -> Callable[..., AsyncQuery[Record]]:
-        """Makes queries for stored filters, without a limit."""
-        shared = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
-        return lambda text: self._stored_query(filter=selection.with_order(text), prefix=selection.prefix, **shared)
-
-    def _walked(
-        self, chosen: PlannedSelection, options: Mapping[str, Any], otherwise: Callable[[], AsyncIterator[list[Record]]]
-    ) -> AsyncIterator[list[Record]]:
-        criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=options.get("allow_scan", False))
-        request = QueryRequest(criteria=criteria, limit=1)
-        if (consistency := options.get("consistency", "linearizable")) == "stale":
-            request.consistency = CONSISTENCY_STALE
-        return walked(self.client, request, otherwise, options.get("timeout"), consistency)
-
-    async def _each_once(self, chosen: PlannedSelection, options: Mapping[str, Any]) -> AsyncIterator[list[Record]]:
-        """Without a walk, an index serves only if no record can move between two of its pages."""
-        timeout = options.get("timeout")
-        results = self._unordered(chosen, options)(chosen.filter.sent)
-        first = await results._next_page() or []
-        if results.next_page_token is None or (await self._indexes.with_present(chosen, timeout)).has_one_entry:
-            yield first
-            rest = pages_of(results)
-        else:
-            rest = pages_of(self.client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=timeout))
-        async for page in rest:
-            yield page
-
-    async def _count_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
-        query = self._unordered(selection, options)
-
-        async def count(chosen: PlannedSelection) -> int:
-            def by_index() -> AsyncIterator[list[Record]]:
-                return (pages_of if chosen.has_one_entry else pages_with_warning)(query(chosen.filter.sent))
-
-            is_stale = options.get("consistency") == "stale"
-            if options.get("allow_scan") and not (is_stale or chosen.may_use_index):
-                total = await counted_in_one_scan(self.client, chosen.filter, chosen.prefix, options.get("timeout"))
-                if total is not None:
-                    return total
-            each_once = partial(self._each_once, chosen, options)
-            candidates = partial(self._walked, chosen, options, by_index if is_stale else each_once)
-            return await count_tested(chosen.filter, lambda text: query(text).count(), candidates)
-
-        return await self._indexes.planned(selection, count, options.get("timeout"))
+        return AsyncQuery(source)
 
     async def aggregate(
         self,
@@ -979,11 +870,10 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)
-        options = {"allow_scan": allow_scan, "timeout": timeout}
-        query = self._unordered(selection, options)
+        calls = AsyncPlannedCalls(self.client, self._indexes, {"allow_scan": allow_scan, "timeout": timeout})
 
         async def count(text: str) -> int:
-            return await query(text).count()
+            return await calls.query(selection, text).count()
 
         async def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
@@ -991,14 +881,14 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = await aggregate_in_nodes(self.client, wanted, asked, fetch, count)
             if result is None or has_equal_groups(result):
-                records = self._walked(chosen, options, partial(self._each_once, chosen, options))
+                records = calls.walk(chosen)
                 result = await aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
             for field, filters in asked.skipped_times(result):
                 if (text := wanted.among(filters)) is None or await count(text):
                     warn_of_skipped(field.label)
             return result
 
-        return await self._indexes.planned(selection, compute, timeout)
+        return await run_planned(self._indexes, selection, compute, timeout)
 
     async def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
@@ -1104,9 +994,10 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         keep_ttl = options.get("keep_ttl", True)
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
+        calls = AsyncPlannedCalls(self.client, self._indexes, options)
         if request.dry_run and not wanted.is_plain:
             run = PatchRun(given, self.prefix)
-            run.add_page(await self._count_planned(selection, options), [], b"")
+            run.add_page(await calls.count(selection), [], b"")
             return run.result()
         if not wanted.is_plain or self._keys.depend_on(patch.paths) or (edits := patch.edits_for_cluster()) is None:
             request.only_keys = True
@@ -1120,7 +1011,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
         async def run_pages(chosen: PlannedSelection) -> int:
-            await check_readings(wanted, partial(self._unordered(chosen, options), chosen.filter.sent))
+            await check_readings(wanted, partial(calls.candidates, chosen))
             request.criteria.filter = chosen.criteria()["filter"]
             return await AsyncMatchPatches(
                 client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
@@ -1128,8 +1019,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         await self._before_write()
         # Only the call itself shows to which filter a token belongs, and its first part has warned.
-        probe = None if options.get("resume_token") else partial(self._probe, options)
-        return await self._indexes.planned(selection, run_pages, options.get("timeout"), probe=probe)
+        probe = None if options.get("resume_token") else calls.probe
+        return await run_planned(self._indexes, selection, run_pages, options.get("timeout"), probe=probe)
 
     async def explain_query(
         self,

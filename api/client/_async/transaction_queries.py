@@ -19,7 +19,7 @@ from ..operations import Set
 from ..results import Record
 from .diagnostics import AsyncDiagnostics
 from .iterators import Item
-from .queries import Send
+from .query_sources import Send
 from .sender import AsyncSender
 
 Convert: TypeAlias = Callable[[Record], Any]

@@ -68,7 +68,7 @@ from ..results import Change, Key, Match, QueryExplanation, Record, TransactionR
 from .diagnostics import AsyncDiagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import AsyncMatches, AsyncResults
 from .paging import index_listing, value_counts, warn_of_moving_records
-from .queries import AsyncQuery
+from .queries import AsyncQuery, stored_source_of
 from .sender import sender_of
 from .watch import AsyncWatch
 
@@ -78,7 +78,6 @@ if TYPE_CHECKING:
     from .._models.model_writes import OnLoss
     from .client import AsyncClient
     from .collection import AsyncCollection
-    from .query_actions import AsyncStoredActions
     from .transaction_queries import TransactionSelection
     from .transactions import AsyncTransactionScope
 
@@ -502,9 +501,8 @@ class AsyncView(Generic[Decoded]):
     ) -> AsyncQuery[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `AsyncClient.query`."""
         self._check_filter(RangeOptions(filter=filter))
-        results = self.client.query(filter, prefix=self.key(prefix), **options)
-        cast("AsyncStoredActions", results._actions).within(self.prefix, self.decoded)
-        return results._of_records(self.decoded)
+        source = stored_source_of(self.client.query(filter, prefix=self.key(prefix), **options))
+        return AsyncQuery(source.for_view(self.prefix, self.decoded))
 
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

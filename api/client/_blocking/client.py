@@ -119,7 +119,7 @@ from .paging import (
     value_counts,
 )
 from .queries import Query
-from .query_actions import StoredActions
+from .query_sources import StoredSource
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result, read_and_write
 from .sampler import Scope
@@ -832,13 +832,15 @@ class Client:
         diagnostics = diagnostics_of(self, criteria, timeout)
         diagnostics.has_model = isinstance(filter, wire.CheckedFilter)
         diagnostics.may_sample = not (page_token or limit == 0 or pages.stale)
-        return Query(
+        source = StoredSource(
+            client=self,
+            criteria=criteria,
             pages=pages,
             page_token=page_token,
             diagnostics=diagnostics,
-            actions=StoredActions(client=self, diagnostics=diagnostics, criteria=criteria, timeout_s=timeout_s),
-            send=lambda sent, accept: self._sender.run(self._sender.core.query(sent, timeout_s, accept)),
+            timeout_s=timeout_s,
         )
+        return Query(source)
 
     def aggregate(
         self,

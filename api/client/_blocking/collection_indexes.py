@@ -1,28 +1,25 @@
 # Written by `make client` from _async/collection_indexes.py: change that module instead.
 """The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
-from ..._internal.program_warnings import warn_program
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
     ChangeRefused,
     Conflict,
-    InvalidRequest,
     Reason,
     RingholdError,
     Unsupported,
     format_key,
 )
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
-from .._core.wire import CheckedTuple, copy_message
+from .._core.wire import CheckedTuple
 from .._models.clock_gaps import has_gaps
 from .._models.model_checks import MissedRecords, RecordChecker, derived_values, misplacement
 from .._models.model_declarations import indexes_of_model
@@ -34,8 +31,6 @@ from .._models.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
 from .diagnostics import Diagnostics
 from .paging import index_listing
-from .queries import Send
-from .run import Result
 from .sender import Sender, sender_of
 
 if TYPE_CHECKING:
@@ -49,14 +44,6 @@ LISTING_AGE_S_MAX = 60
 
 LISTING_TIMEOUT_S = 2
 """A listing waits for silent partitions, which the query may not need."""
-
-COMPARED_AS_STORED = "the index of this call compares what is stored, so it can miss objects that match."
-
-
-def _with_advice(error: InvalidRequest, selection: PlannedSelection) -> InvalidRequest:
-    if error.reason != Reason.INDEX_NEEDED:
-        return error
-    return InvalidRequest(error.reason, selection.in_own_terms(error.message), error.details)
 
 
 class CollectionIndexes:
@@ -190,7 +177,7 @@ class CollectionIndexes:
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
         return selection.served_by(self._undeclared_among(recent.indexes))
 
-    def _with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+    def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         recent = self._sender.recent_indexes
         if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
@@ -206,7 +193,7 @@ class CollectionIndexes:
         times = selection.order.times
         found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
         if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
-            self._with_recent(selection, timeout)
+            self.with_recent(selection, timeout)
             for index in self._undeclared_among(self._sender.recent_indexes.indexes):
                 zones = [each.zone for each in definition_of(index).fields]
                 pairs = zip(indexed_fields(model, index), zones, strict=True)
@@ -218,51 +205,10 @@ class CollectionIndexes:
         order = selection.order
         if all(any(path in index.fields for index in self._indexes.values()) for path in order.paths):
             return False  # the model's own indexes convert, and most queries need no listing
-        self._with_recent(selection, timeout)
+        self.with_recent(selection, timeout)
         texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
         undeclared = self._undeclared_among(sender_of(self._client).recent_indexes.indexes)
         return any(str(field) in texts for index in undeclared for field in definition_of(index).fields)
-
-    def planned(
-        self,
-        selection: PlannedSelection,
-        call: Callable[[PlannedSelection], Result],
-        timeout: Duration | None,
-        *,
-        probe: Callable[[PlannedSelection], object] | None = None,
-    ) -> Result:
-        """Makes a call that the cluster plans, without widening the conditions that any of its indexes may serve.
-
-        The indexes may have changed since they were listed, or since the page token of the call was made.
-        A call that changes records must warn before it does. Its `probe` only reads, and is refused if no index serves.
-        """
-        self.before_query(timeout, writes=probe is not None)
-        is_widened = selection.filter.is_widened
-        chosen = self._with_recent(selection, timeout) if is_widened else selection
-        refusals: dict[str | None, InvalidRequest] = {}
-        earlier: list[PlannedSelection] = []
-        while True:
-            try:
-                if probe is not None and chosen in earlier:
-                    probe(chosen)
-                    warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
-                result = call(chosen)
-            except InvalidRequest as error:
-                if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
-                    raise
-                if chosen in earlier:  # the refusal before proposes the better index
-                    raise _with_advice([*refusals.values()][-1], selection) from None
-                refusals[chosen.filter.sent] = error
-                others = [self.with_present(selection, timeout)] if is_widened else []
-                others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
-                earlier = selection.as_in_0_3()
-                if not (others := [each for each in (*others, *earlier) if each.filter.sent not in refusals]):
-                    raise _with_advice(error, selection) from None
-                chosen = others[0]
-            else:
-                if probe is None and chosen in earlier:
-                    warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
-                return result
 
     def _warn_of_missed_records(
         self, existing: Mapping[str, DeclaredIndex], built: list[str], timeout: Duration | None
@@ -319,74 +265,3 @@ class CollectionIndexes:
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):
                 index.check_for_deleting(found)
-
-
-class PlannedPages:
-    """Sends the requests of one query, all with the filter and the order by which the first was served.
-
-    A request keeps its own, to which the client's tokens belong.
-    """
-
-    def __init__(self, *, indexes: CollectionIndexes, selection: PlannedSelection, timeout: Duration | None) -> None:
-        self._indexes = indexes
-        self._selection = selection
-        self._timeout = timeout
-        self._filter: str | None = None
-        self._is_unconverted = False
-
-    def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
-        selection = self._selection
-
-        def advised(page: Any, *merged: Any) -> Any:
-            if page.explanation.sorted_by and page.explanation.advice:
-                page.explanation.advice = selection.in_own_terms(page.explanation.advice)
-            page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
-            return accept(page, *merged)
-
-        def with_filter(text: str) -> Any:
-            sent = copy_message(request)
-            sent.criteria.filter = text
-            if sent.order_by:
-                sent.sort_fields[:] = selection.order.sort_fields
-            try:
-                page = self._in_order(send, sent, advised if sent.order_by else accept)
-            except Conflict as error:
-                if error.reason != Reason.RECORD_NOT_SORTABLE:
-                    raise
-                raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
-            self._filter = text
-            return page
-
-        def filter_of(chosen: PlannedSelection) -> str:
-            return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
-
-        if self._filter is not None:
-            return with_filter(self._filter)
-        return self._indexes.planned(selection, lambda it: with_filter(filter_of(it)), self._timeout)
-
-    def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
-        order = self._selection.order
-        if not (request.order_by and order.may_be_unconverted):
-            return send(request, accept)
-        unconverted = copy_message(request)
-        unconverted.order_by[:] = order.unconverted
-        unconverted.never_sort = True
-        if self._is_unconverted:
-            return send(unconverted, accept)
-        by_index = copy_message(request)
-        # A program that has such an index would otherwise begin each call with a sort that is beyond the limit.
-        by_index.never_sort = not request.page_token and self._indexes.has_unconverted(self._selection, self._timeout)
-        try:
-            return send(by_index, accept)
-        except InvalidRequest as error:
-            if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
-                raise
-            try:
-                page = send(unconverted, accept)
-            except InvalidRequest:
-                if by_index.never_sort:
-                    return send(request, accept)
-                raise error from None  # it proposes the better index
-        self._is_unconverted = True
-        order.warn_of_texts()
-        return page

@@ -20,7 +20,7 @@ from ..operations import Set
 from ..results import Record
 from .diagnostics import Diagnostics
 from .iterators import Item
-from .queries import Send
+from .query_sources import Send
 from .sender import Sender
 
 Convert: TypeAlias = Callable[[Record], Any]

@@ -69,7 +69,7 @@ from ..results import Change, Key, Match, QueryExplanation, Record, TransactionR
 from .diagnostics import Diagnostics, diagnostics_of, lookup_diagnostics
 from .iterators import Matches, Results
 from .paging import index_listing, value_counts, warn_of_moving_records
-from .queries import Query
+from .queries import Query, stored_source_of
 from .sender import sender_of
 from .watch import Watch
 
@@ -79,7 +79,6 @@ if TYPE_CHECKING:
     from .._models.model_writes import OnLoss
     from .client import Client
     from .collection import Collection
-    from .query_actions import StoredActions
     from .transaction_queries import TransactionSelection
     from .transactions import TransactionScope
 
@@ -501,9 +500,8 @@ class View(Generic[Decoded]):
     ) -> Query[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `Client.query`."""
         self._check_filter(RangeOptions(filter=filter))
-        results = self.client.query(filter, prefix=self.key(prefix), **options)
-        cast("StoredActions", results._actions).within(self.prefix, self.decoded)
-        return results._of_records(self.decoded)
+        source = stored_source_of(self.client.query(filter, prefix=self.key(prefix), **options))
+        return Query(source.for_view(self.prefix, self.decoded))
 
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

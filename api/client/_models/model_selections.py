@@ -62,9 +62,34 @@ from .models import ModelMismatch
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
 
-_COMMAND = re.compile(r"\. To create an index: .*", re.DOTALL)
-_FILTER_UNSERVED = "no index serves the filter"
-_NEEDS_VALUES = re.compile(r"\. An index has no entry for a record whose .*", re.DOTALL)
+
+@dataclass(frozen=True, slots=True)
+class MissingIndexMessage:
+    """A node's error, warning or advice about a missing index, without the parts that don't apply to a collection.
+
+    Nodes send these only in English, and released clients match the same phrases, so a contract test pins them.
+    """
+
+    reason: str
+    has_command: bool
+    """Whether the node has proposed a command that creates an index."""
+    is_about_filter: bool
+    """Whether the filter lacks an index, as opposed to the order."""
+    before_missing_values: str | None
+    """The `reason` up to its sentence that an index omits records without a value, or None if it has none."""
+
+    @classmethod
+    def parse(cls, message: str, *, filter_has_or: bool) -> "MissingIndexMessage | None":
+        """Returns None if no index is missing. Keeps the sentence on `$or` only if the application wrote one."""
+        if message.startswith(SCANS_AFTER_INDEX):
+            return None
+        reason, command, _ = message.partition(". To create an index: ")
+        reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", reason)
+        if not filter_has_or:  # the collection has added it, for the stored forms of a value
+            reason = re.sub(r"\. Each branch of \$or needs an index, and .*? has none", "", reason)
+        before, missing_values, _ = reason.partition(". An index has no entry for a record whose ")
+        is_about_filter = reason.startswith("no index serves the filter")
+        return cls(reason, bool(command), is_about_filter, before if missing_values else None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -537,23 +562,19 @@ class PlannedSelection:
         return self.criteria() | {"order_by": self.order.unconverted} | ({"filter": text} if text else {})
 
     def in_own_terms(self, message: str) -> str:
-        """What a node says of a missing index, with the advice for a model in place of its commands."""
-        if message.startswith(SCANS_AFTER_INDEX):  # no index is missing
+        """Rewrites a node's message about a missing index, with advice for the model in place of commands."""
+        if (parsed := MissingIndexMessage.parse(message, filter_has_or="$or" in str(self._given))) is None:
             return message
-        reason = re.sub("run `ringhold [^`]*index rebuild`", "call rebuild_indexes()", _COMMAND.sub("", message))
-        if "$or" not in str(self._given):  # the collection has added it, for the stored forms of a value
-            reason = re.sub(r"\. Each branch of \$or needs an index, and .*? has none", "", reason)
-        if reason.startswith(_FILTER_UNSERVED):  # as for a count, which an index of only the order would not serve
-            return f"{reason}. {self.advice(needs_order=False)}"
-        if not self.order.paths or not (needs_values := _NEEDS_VALUES.search(reason)):
-            return f"{reason}. {self.advice()}"
-        reason = reason[: needs_values.start()]
+        if parsed.is_about_filter:  # as for a count, which an index of only the order would not serve
+            return f"{parsed.reason}. {self.advice(needs_order=False)}"
+        if not self.order.paths or (reason := parsed.before_missing_values) is None:
+            return f"{parsed.reason}. {self.advice()}"
         path = self.order.paths[0]
         if descriptor_of(self._model, path).all_values():  # the collection adds the condition for an index of its model
             return f"{reason}. {self.advice()}"
         reason += f". An index has no entry for a record without a value for {path}, so {self._advice_for_none(path)}"
         is_declared = any(path == each.fields[0] for each in _indexed_paths(self._model, (), {path}))
-        has_index = is_declared and not _COMMAND.search(message)
+        has_index = is_declared and not parsed.has_command
         return f"{reason}." if has_index else f"{reason}. {self.advice()}"
 
     def _advice_for_none(self, path: str) -> str:

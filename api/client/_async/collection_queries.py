@@ -1,0 +1,535 @@
+"""Runs a collection's query in the terms of its model (P21). See docs/internals/query-execution.md.
+
+A *selection* is the model's filter and order, translated for stored records. The nodes return its *candidates*, and the
+client tests their objects if necessary. Earlier releases translated differently, and their page tokens and indexes
+must keep working, so a query has three fallbacks, in this order:
+
+1. When the query is created, `AsyncModelSource` finds the translation to which its page token belongs.
+2. For the first request, `run_planned` finds a filter that an index serves.
+3. For each of those filters, `AsyncPlannedPages` finds an order that the nodes accept.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
+
+from ..._internal.arguments import Duration, to_ttl_ms
+from ..._internal.program_warnings import warn_program
+from ...errors import AccessDenied, ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
+from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core.conflicts import conflict_pauses
+from .._core.query_pages import criteria_of
+from .._core.wire import copy_message
+from .._models.model_checks import SelectedEntries
+from .._models.model_options import OnMismatch
+from .._models.model_orders import ModelOrder
+from .._models.model_patches import ModelPatch
+from .._models.model_selections import ModelFilter, PlannedSelection
+from .._models.model_shards import CollectionKeys
+from .._models.model_times import warn_of_order
+from .._models.model_writes import ModelWriter
+from .._models.models import ModelMismatch
+from .._transport.channels import now_s
+from ..operations import Filter, OrderBy
+from ..results import Match, Record
+from .collection_deletes import AsyncDeletion
+from .collection_indexes import AsyncCollectionIndexes
+from .collection_matches import (
+    check_readings,
+    count_tested,
+    counted_in_one_scan,
+    pages_of,
+    pages_with_warning,
+    tested,
+    walked,
+)
+from .queries import AsyncQuery, first_result, source_of
+from .query_sources import AsyncQuerySource, Send, timeout_in
+from .run import Result
+from .sender import sender_of
+
+if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
+    from .._core.tickets import TurnTicket
+    from .client import AsyncClient
+
+COMPARED_AS_STORED = "the index of this call compares what is stored, so it can miss objects that match."
+
+
+class AsyncModelRecords(Protocol):
+    """The members of a collection that its queries use."""
+
+    client: "AsyncClient"
+    _writer: ModelWriter
+
+    @property
+    def query(self) -> Callable[..., AsyncQuery[Any]]: ...
+
+    @property
+    def patch_matches(self) -> Callable[..., Awaitable[int]]: ...
+
+    @property
+    def aggregate(self) -> Callable[..., Awaitable["Aggregate"]]: ...
+
+    @property
+    def _store_patched(self) -> Callable[..., Awaitable[Record]]: ...
+
+    def decoded(self, record: Record) -> Record[Any, Any]: ...
+
+    def _converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Any]: ...
+
+
+class AsyncModelSource(AsyncQuerySource):
+    """The source of a collection's query. It reads the pages of a query for the stored candidates."""
+
+    def __init__(
+        self,
+        *,
+        collection: AsyncModelRecords,
+        keys: CollectionKeys,
+        indexes: AsyncCollectionIndexes,
+        filter: Filter | None,
+        order_by: OrderBy | None,
+        on_mismatch: OnMismatch,
+        options: Mapping[str, Any],
+    ) -> None:
+        may_scan = options.get("allow_scan", False)
+        selection = PlannedSelection(keys=keys, given=filter, order_by=order_by, may_scan=may_scan)
+        query = partial(stored_query, collection.client, **options)
+        criteria = selection.criteria()
+        candidates = tested(
+            selection.filter,
+            lambda: query(**criteria),
+            lambda: query(**selection.criteria_with_scan()),
+            lambda: query(**selection.earlier_criteria()),
+        )
+        self._stored = stored = source_of(candidates)
+        self._collection = collection
+        self._keys = keys
+        self._indexes = indexes
+        self._filter = snapshot_of(filter)
+        self._selection = selection
+        self._options = options
+        self._arguments = {"order_by": order_by, "on_mismatch": on_mismatch}
+        self.pages = stored.pages
+        self.request = stored.request
+        self.page_token = stored.page_token
+        self.send = self._new_send()
+        self.convert = match_converter(collection._converter(on_mismatch, selection.filter), selection.order)
+        self.diagnostics = stored.diagnostics
+        self.has_filter = filter is not None
+        self.allows_scan = stored.allows_scan
+        self.set_selects_all(filter in (None, {}, "{}"))
+
+    def _new_send(self) -> Send:
+        timeout = self._options.get("timeout")
+        pages = AsyncPlannedPages(indexes=self._indexes, selection=self._selection, timeout=timeout)
+        return partial(pages.fetch, self._stored.send)
+
+    def _new_query(self, **changed: Any) -> AsyncQuery[Any]:
+        """Creates the same query again, except for the `changed` arguments."""
+        return self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
+
+    def _calls(self, options: Mapping[str, Any]) -> "AsyncPlannedCalls":
+        return AsyncPlannedCalls(self._collection.client, self._indexes, options)
+
+    async def fetch(self) -> list[Any] | None:
+        page = await self._fetch_page(self.pages)
+        order = self._selection.order
+        if page is None or not order.times:
+            return page
+        if times := await self._indexes.times_of_order(self._selection, self._options.get("timeout")):
+            may_ascend = order.is_mixed or not order.is_descending
+            warn_of_order(times, page, has_later=may_ascend and bool(self.pages.token_after_page()))
+        return page
+
+    def restarted(self) -> AsyncQuerySource:
+        """A selection keeps state while it checks results, so it is translated again, except for a simple lookup."""
+        if not self._selection.filter.is_lookup:
+            return source_of(self._new_query())
+        source = self._restarted_with(copy_message(self.request))
+        source.send = self._new_send()
+        return source
+
+    def restarted_without_order(self) -> AsyncQuerySource:
+        return source_of(self._new_query(order_by=None))
+
+    async def _count(self) -> int:
+        if self._selection.order.condition:  # the query may read the whole index of its order, which serves no count
+            return await self._calls({**self._options, "allow_scan": True}).count(self._selection)
+        if not self._selection.filter.is_plain:
+            return await self._calls(self._options).count(self._selection)
+        return await super()._count()
+
+    async def _count_by_scan(self) -> int:
+        return await self._new_query(allow_scan=True, order_by=None, page_token=None).count()
+
+    async def delete(self) -> int:
+        calls = self._calls({**self._options, "consistency": "linearizable"})
+        return await calls.delete(self._keys.model, self._selection)
+
+    async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
+        return await self._collection.patch_matches(self._filter, changes, **self._with_selection(options))
+
+    async def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        """Loads and patches the first match in the client (P18), and writes it on condition of its version.
+
+        It tries another record only after a write was certainly refused, so it changes at most one (P3).
+        """
+        collection = self._collection
+        if given := options.keys() & {"request_id", "anchor"}:
+            raise TypeError(f"a collection takes no {min(given)!r}: pass InDoubt to `resolve` of the client")
+        patch = ModelPatch(writer=collection._writer, changes=changes, amounts=options.get("add"), edits=options)
+        keep_ttl = options.get("keep_ttl", True)
+        if not patch.paths and keep_ttl:
+            raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
+        ttl_s = None if options.get("ttl") is None else to_ttl_ms(options["ttl"]) / 1_000
+        timeout_s = sender_of(collection.client).core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
+        reading = {**self._options, "limit": None, "consistency": "linearizable", "timeout": timeout_s}
+        deadline = now_s() + timeout_s
+        await self._indexes.before_write()
+        await self._check_readings(reading)
+        store = partial(collection._store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
+        ticket = sender_of(collection.client).core.ticket()
+        store_one = self._store_unreserved if options.get("skip_locked") else self._store_first
+        try:
+            written = await store_one(store, ticket, reading, deadline)
+        finally:
+            if ticket.addresses:
+                with suppress(ValueError, RuntimeError):  # the error of a closed client would hide the write
+                    await sender_of(collection.client).run(ticket.end())
+        return None if written is None else collection.decoded(written)
+
+    async def _store_unreserved(
+        self, store: Callable[..., Awaitable[Record]], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
+    ) -> Record | None:
+        """Writes the first match that no other worker has reserved. If there is none, it competes for the first."""
+        sender = sender_of(self._collection.client)
+        reservation = ticket.reservation(self._selection.prefix)
+        while reservation.may_succeed and now_s() < deadline:
+            source = source_of(self._new_query(**reading)).for_patching()
+            found = await leading_records(source, reservation.candidates)
+            if not found:
+                if source.pages.is_one_read:
+                    return None
+                break
+            if (reserved := await sender.run(reservation.among(found))) is not None:
+                with suppress(ConditionNotMet):  # a writer without a reservation was first
+                    return await store(reserved.key, reserved)
+        return await self._store_first(store, ticket, reading, deadline)
+
+    async def _store_first(
+        self, store: Callable[..., Awaitable[Record]], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
+    ) -> Record | None:
+        """Writes the first match. After a conflict, workers take turns for it until one has not had to wait."""
+        key = self._selection.prefix or b"/"
+        pauses = conflict_pauses()
+        while True:
+            if ticket.has_rivals([key]) and not ticket.addresses:
+                sender = sender_of(self._collection.client)
+                has_waited = await sender.run(ticket.take_last(key, (now_s() + deadline) / 2))
+                ticket.note_rivals(key, are_there=has_waited)
+            if (found := await self._first_stored(reading, deadline)) is None:
+                return None
+            try:
+                return await store(found.key, found)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                ticket.note_rivals(key, are_there=True)
+                await asyncio.sleep(next(pauses))
+
+    async def _check_readings(self, reading: Mapping[str, Any]) -> None:
+        """Runs `check_readings` on a new selection, because that changes its filter and the query may still be read."""
+        if not self._selection.filter.unclear:
+            return
+        selection = PlannedSelection(keys=self._keys, given=self._filter)
+        selection.filter.check_for_changes()
+
+        async def check(chosen: PlannedSelection) -> None:
+            await check_readings(selection.filter, partial(self._calls(reading).candidates, chosen))
+
+        await run_planned(self._indexes, selection, check, reading["timeout"])
+
+    async def _first_stored(self, reading: Mapping[str, Any], deadline: float) -> Record | None:
+        """Returns the first result as it is stored. Returns None only if no object has matched throughout."""
+        while True:
+            source = source_of(self._new_query(**reading)).for_patching()
+            found: Record | None = await first_result(source)
+            if found is not None:
+                return found
+            if source.pages.is_one_read or not await self._has_match(reading):
+                return None
+            if now_s() >= deadline:
+                raise error_for(Reason.TIMED_OUT, "the matches keep moving in their index; nothing was changed")
+
+    async def _has_match(self, reading: Mapping[str, Any]) -> bool:
+        """Looks for a match with a walk. It ignores records that do not fit, which the query has reported."""
+        wanted = self._selection.filter
+        convert = self._collection._converter(lambda _: None, wanted)
+        calls = self._calls({**reading, "allow_scan": True})  # the index of an order may serve no walk
+
+        async def walk(chosen: PlannedSelection) -> bool:
+            async for page in calls.walk(chosen):
+                if any(wanted.may_match(record) and convert(record) for record in page):
+                    return True
+            return False
+
+        return await run_planned(self._indexes, self._selection, walk, reading["timeout"])
+
+    async def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
+        return await self._collection.aggregate(measures, filter=self._filter, **self._with_selection(options))
+
+    def _with_selection(self, options: Mapping[str, Any]) -> Any:
+        timeout = timeout_in(options, self._options.get("timeout"))
+        return {**options, "allow_scan": self._options.get("allow_scan", False), "timeout": timeout}
+
+
+class AsyncPlannedPages:
+    """Sends all requests of one query with the filter and the order that the nodes accepted for the first.
+
+    It changes only copies of a request, because the client's page tokens belong to the original.
+    """
+
+    def __init__(
+        self, *, indexes: AsyncCollectionIndexes, selection: PlannedSelection, timeout: Duration | None
+    ) -> None:
+        self._indexes = indexes
+        self._selection = selection
+        self._timeout = timeout
+        self._filter: str | None = None
+        self._is_unconverted = False
+
+    async def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
+        selection = self._selection
+
+        def advised(page: Any, *merged: Any) -> Any:
+            if page.explanation.sorted_by and page.explanation.advice:
+                page.explanation.advice = selection.in_own_terms(page.explanation.advice)
+            page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
+            return accept(page, *merged)
+
+        async def with_filter(text: str) -> Any:
+            sent = copy_message(request)
+            sent.criteria.filter = text
+            if sent.order_by:
+                sent.sort_fields[:] = selection.order.sort_fields
+            try:
+                page = await self._in_order(send, sent, advised if sent.order_by else accept)
+            except Conflict as error:
+                if error.reason != Reason.RECORD_NOT_SORTABLE:
+                    raise
+                raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
+            self._filter = text
+            return page
+
+        def filter_of(chosen: PlannedSelection) -> str:
+            return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
+
+        if self._filter is not None:
+            return await with_filter(self._filter)
+        return await run_planned(self._indexes, selection, lambda it: with_filter(filter_of(it)), self._timeout)
+
+    async def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
+        """Sends the request. If its order is refused, tries an index that has the fields without their conversions."""
+        order = self._selection.order
+        if not (request.order_by and order.may_be_unconverted):
+            return await send(request, accept)
+        unconverted = copy_message(request)
+        unconverted.order_by[:] = order.unconverted
+        unconverted.never_sort = True
+        if self._is_unconverted:
+            return await send(unconverted, accept)
+        by_index = copy_message(request)
+        # An application with such an index would otherwise begin each call with a sort that is beyond the limit.
+        by_index.never_sort = not request.page_token and await self._indexes.has_unconverted(
+            self._selection, self._timeout
+        )
+        try:
+            return await send(by_index, accept)
+        except InvalidRequest as error:
+            if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
+                raise
+            try:
+                page = await send(unconverted, accept)
+            except InvalidRequest:
+                if by_index.never_sort:
+                    return await send(request, accept)
+                raise error from None  # it proposes the better index
+        self._is_unconverted = True
+        order.warn_of_texts()
+        return page
+
+
+class AsyncPlannedCalls:
+    """Reads, counts and deletes all candidates of a selection, with the `options` of one call but without its limit."""
+
+    def __init__(self, client: "AsyncClient", indexes: AsyncCollectionIndexes, options: Mapping[str, Any]) -> None:
+        self._client = client
+        self._indexes = indexes
+        self._options = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
+        self._timeout: Duration | None = options.get("timeout")
+
+    def query(self, selection: PlannedSelection, stored_filter: Any) -> AsyncQuery[Record]:
+        """Returns an unordered query for the records under the selection's prefix that match `stored_filter`."""
+        text = selection.with_order(stored_filter)
+        return stored_query(self._client, filter=text, prefix=selection.prefix, **self._options)
+
+    def candidates(self, chosen: PlannedSelection) -> AsyncQuery[Record]:
+        return self.query(chosen, chosen.filter.sent)
+
+    async def probe(self, chosen: PlannedSelection) -> None:
+        """Reads one page, which raises InvalidRequest if no index serves the selection."""
+        with suppress(AccessDenied):  # the call itself decides which permissions it needs
+            await self.candidates(chosen)._next_page()
+
+    def walk(
+        self, chosen: PlannedSelection, otherwise: Callable[[], AsyncIterator[list[Record]]] | None = None
+    ) -> AsyncIterator[list[Record]]:
+        """Returns pages with each candidate once, even if it moves in its index. See `walked` for `otherwise`."""
+        allow_scan = self._options.get("allow_scan", False)
+        criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=allow_scan)
+        request = QueryRequest(criteria=criteria, limit=1)
+        if (consistency := self._options.get("consistency", "linearizable")) == "stale":
+            request.consistency = CONSISTENCY_STALE
+        return walked(self._client, request, otherwise or partial(self._each_once, chosen), self._timeout, consistency)
+
+    async def _each_once(self, chosen: PlannedSelection) -> AsyncIterator[list[Record]]:
+        """Replaces a walk. It uses an index only if no record can move between two pages, and otherwise scans."""
+        results = self.candidates(chosen)
+        first = await results._next_page() or []
+        if results.next_page_token is None or (await self._indexes.with_present(chosen, self._timeout)).has_one_entry:
+            yield first
+            rest = pages_of(results)
+        else:
+            rest = pages_of(self._client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=self._timeout))
+        async for page in rest:
+            yield page
+
+    async def count(self, selection: PlannedSelection) -> int:
+        """Counts the matching objects. The nodes count them unless the client has to test some candidates."""
+
+        async def count(chosen: PlannedSelection) -> int:
+            def by_index() -> AsyncIterator[list[Record]]:
+                results = self.query(selection, chosen.filter.sent)
+                return pages_of(results) if chosen.has_one_entry else pages_with_warning(results)
+
+            is_stale = self._options.get("consistency") == "stale"
+            if self._options.get("allow_scan") and not (is_stale or chosen.may_use_index):
+                total = await counted_in_one_scan(self._client, chosen.filter, chosen.prefix, self._timeout)
+                if total is not None:
+                    return total
+            candidates = partial(self.walk, chosen, by_index if is_stale else None)
+            return await count_tested(chosen.filter, lambda text: self.query(selection, text).count(), candidates)
+
+        return await run_planned(self._indexes, selection, count, self._timeout)
+
+    async def delete(self, model: type, selection: PlannedSelection) -> int:
+        """Deletes the matching objects. See `AsyncCollection.delete_range` for records that do not fit."""
+        selection.filter.check_for_changes()
+
+        async def delete(chosen: PlannedSelection) -> int:
+            if selection.filter.is_plain:
+                return await self.query(chosen, chosen.criteria()["filter"]).delete()
+            await check_readings(selection.filter, partial(self.candidates, chosen))
+            is_meant = partial(SelectedEntries(model, ()).is_to_be_deleted, selection.filter)
+            deletion = AsyncDeletion(client=self._client, is_meant=is_meant, timeout=self._timeout)
+            return await deletion.run(partial(self.walk, chosen))
+
+        return await run_planned(self._indexes, selection, delete, self._timeout, probe=self.probe)
+
+
+async def run_planned(
+    indexes: AsyncCollectionIndexes,
+    selection: PlannedSelection,
+    call: Callable[[PlannedSelection], Awaitable[Result]],
+    timeout: Duration | None,
+    *,
+    probe: Callable[[PlannedSelection], Awaitable[object]] | None = None,
+) -> Result:
+    """Runs `call` with one translation of the selection after another, until the nodes accept one.
+
+    The first suits the recently listed indexes. Those may have changed, so the next suits a new listing. A rejected
+    page token may belong to the model's own indexes, which come third. The last is the filter of version 0.3.0, which
+    causes a warning. A call that writes must warn first, so it passes a `probe`: a read that fails if no index serves.
+    """
+    await indexes.before_query(timeout, writes=probe is not None)
+    is_widened = selection.filter.is_widened
+    chosen = await indexes.with_recent(selection, timeout) if is_widened else selection
+    refusals: dict[str | None, InvalidRequest] = {}
+    earlier: list[PlannedSelection] = []
+    while True:
+        try:
+            if probe is not None and chosen in earlier:
+                await probe(chosen)
+                warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
+            result = await call(chosen)
+        except InvalidRequest as error:
+            if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
+                raise
+            if chosen in earlier:  # the previous refusal proposes the better index
+                raise _with_advice([*refusals.values()][-1], selection) from None
+            refusals[chosen.filter.sent] = error
+            others = [await indexes.with_present(selection, timeout)] if is_widened else []
+            others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
+            earlier = selection.as_in_0_3()
+            if not (others := [each for each in (*others, *earlier) if each.filter.sent not in refusals]):
+                raise _with_advice(error, selection) from None
+            chosen = others[0]
+        else:
+            if probe is None and chosen in earlier:
+                warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
+            return result
+
+
+def _with_advice(error: InvalidRequest, selection: PlannedSelection) -> InvalidRequest:
+    if error.reason != Reason.INDEX_NEEDED:
+        return error
+    return InvalidRequest(error.reason, selection.in_own_terms(error.message), error.details)
+
+
+def stored_query(client: "AsyncClient", **arguments: Any) -> AsyncQuery[Record]:
+    """Returns the client's query for a filter that a model has translated."""
+    results = client.query(**arguments)
+    source = source_of(results)
+    source.diagnostics.has_model = True  # the model has checked the fields and the types of the operands
+    source.set_selects_all(False)  # the client may test more than it sends
+    return results
+
+
+def match_converter(convert: Callable[[Record], Any], order: ModelOrder) -> Callable[[Match[Record]], Any]:
+    """Returns a function that converts the record of each match, and checks that the objects arrive in `order`."""
+
+    def in_order(match: Match[Record]) -> Any:
+        if (found := convert(match.record)) is not None:
+            order.check_next(found.value, match.record.key)
+        return found
+
+    return in_order if order.paths else lambda match: convert(match.record)
+
+
+async def leading_records(source: AsyncQuerySource, count: int) -> list[Record]:
+    """Returns up to `count` results of an unread source. A record that does not fit raises only if it is first."""
+    found: list[Record] = []
+    source.pages.begin_with(count)
+    results: AsyncQuery[Record] = AsyncQuery(source)
+    try:
+        async for record in results:
+            found.append(record)
+            if len(found) == count:
+                break
+    except ModelMismatch:
+        if not found:
+            raise
+    return found
+
+
+def snapshot_of(filter: Any) -> Any:
+    """Copies the dicts and lists of a filter, which the application may change before this query has acted."""
+    if isinstance(filter, dict):
+        return {name: snapshot_of(each) for name, each in filter.items()}
+    return list(map(snapshot_of, filter)) if type(filter) is list else filter

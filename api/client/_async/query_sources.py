@@ -1,0 +1,264 @@
+"""The sources of queries. A *source* fetches, converts and counts the matches of one query, and acts on them.
+
+Clients and views use the source for stored records, which is here. Collections use the one in collection_queries.py.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
+from copy import copy
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Self, TypeAlias
+
+from ..._internal.indexes.sort_orders import GAP_CAUSES
+from ..._internal.program_warnings import warn_after_write, warn_program
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.queries_pb2 import (
+    Criteria,
+    DeleteByCriteriaRequest,
+    PatchFirstRequest,
+    QueryRequest,
+    QueryResponse,
+)
+from .._core.wire import copy_message
+from ..operations import EDIT_NAMES, Patch
+from ..results import Match, QueryExplanation, Record
+from .diagnostics import AsyncDiagnostics
+from .paging import delete_pages, fetch_and_resize, warn_of_moving_records
+from .sender import sender_of
+
+if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
+    from .._core.query_pages import QueryPages
+    from .client import AsyncClient
+
+Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
+"""Sends a request, passes the response to the given function, and returns that function's result."""
+
+COUNT_SCANS = (
+    f"count() scans all records under the prefix, because {GAP_CAUSES}. "
+    "Otherwise pass allow_scan, or give the field a value or a range in the filter"
+)
+
+
+class AsyncQuerySource(ABC):
+    """The source of one query. Only `fetch` advances it.
+
+    Before it calls an action such as `patch`, the query checks the option names and refuses what would be ignored.
+    """
+
+    pages: "QueryPages"
+    request: QueryRequest
+    """The request without a position. The `pages` have their own copy, which they advance."""
+    page_token: str | None
+    send: Send
+    convert: Callable[[Match[Record]], Any]
+    """Returns the result for a match, or None to leave it out."""
+    diagnostics: AsyncDiagnostics
+    has_filter: bool
+    """Whether the application has passed a filter, even an empty one."""
+    allows_scan: bool
+    """Whether the application has passed `allow_scan`."""
+    selects_all = False
+
+    def set_selects_all(self, selects_all: bool) -> None:
+        """Lets a read of all records scan without `allow_scan`, because no index could narrow it."""
+        if selects_all != self.selects_all:
+            self.selects_all = selects_all
+            for request in (self.request, self.pages.request):
+                request.criteria.allow_scan = self.allows_scan or selects_all
+
+    def for_patching(self) -> Self:
+        """Makes an unread source return its results as they are stored, and scan only with `allow_scan`."""
+        self.set_selects_all(False)
+        convert = self.convert
+        self.convert = lambda match: None if convert(match) is None else match.record
+        return self
+
+    async def fetch(self) -> list[Any] | None:
+        """Returns the matches of the next page, or None after the last page."""
+        return await self._fetch_page(self.pages)
+
+    async def _fetch_page(self, pages: "QueryPages") -> list[Any] | None:
+        async def fetch() -> list[Any] | None:
+            return None if pages.next_request() is None else await self.send(pages.request, pages.accept)
+
+        if (matches := await fetch_and_resize(pages, fetch)) is None:
+            return None
+        if warnings := pages.new_warnings():
+            await self.diagnostics.relay(warnings, pages.request.order_by)
+        await self.diagnostics.after_page(pages.request, matches)
+        return matches
+
+    async def explain(self) -> QueryExplanation:
+        pages = self.pages.explaining(copy_message(self.request))
+        pages.begin(self.page_token)
+        while await self._fetch_page(pages) is not None:
+            pass
+        assert pages.explanation is not None, "there is always a first page"
+        return replace(pages.explanation, advice=self.diagnostics.sender.runnable(pages.explanation.advice))
+
+    async def count(self) -> int:
+        """Counts the matches. If the nodes refuse to count them but would return them, it warns and scans.
+
+        They do so for `$ne: None` if the index of that field may lack a match.
+        """
+        try:
+            return await self._count()
+        except InvalidRequest as error:
+            if error.reason != Reason.INDEX_NEEDED or not await self._can_be_read():
+                raise
+        warn_program(COUNT_SCANS)
+        return await self._count_by_scan()
+
+    async def _can_be_read(self) -> bool:
+        request = copy_message(self.request)
+        request.limit = 1
+        try:
+            await self.send(request, lambda *_: None)
+        except InvalidRequest as error:
+            if error.reason != Reason.INDEX_NEEDED:
+                raise
+            return False
+        return True
+
+    async def _count(self) -> int:
+        return await self._count_in_nodes(allow_scan=self.request.criteria.allow_scan)
+
+    async def _count_by_scan(self) -> int:
+        return await self._count_in_nodes(allow_scan=True)
+
+    async def _count_in_nodes(self, *, allow_scan: bool) -> int:
+        request = QueryRequest(criteria=self.request.criteria, consistency=self.request.consistency, count_only=True)
+        request.criteria.allow_scan = allow_scan
+        if self.request.order_by:
+            request.counted_order = self.request.order_by[0]
+        count = 0
+        while True:
+            page: QueryResponse = await self.send(request, lambda response, _matches=(): response)
+            count += page.count
+            if not page.next_page_token:
+                await self.diagnostics.after_result(count)
+                return count
+            if not request.page_token:
+                warn_of_moving_records(self.diagnostics.sender)
+            request.page_token = page.next_page_token
+
+    def restarted(self) -> "AsyncQuerySource":
+        """Returns an unread source for the same query."""
+        return self._restarted_with(copy_message(self.request))
+
+    def restarted_without_order(self) -> "AsyncQuerySource":
+        request = copy_message(self.request)
+        request.ClearField("order_by")
+        return self._restarted_with(request)
+
+    def _restarted_with(self, request: QueryRequest) -> Self:
+        source = copy(self)
+        source.pages = self.pages.restarted(request)
+        source.pages.begin(self.page_token)
+        return source
+
+    @abstractmethod
+    async def delete(self) -> int: ...
+
+    @abstractmethod
+    async def patch(self, changes: Any, options: Mapping[str, Any]) -> int: ...
+
+    @abstractmethod
+    async def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None: ...
+
+    @abstractmethod
+    async def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate": ...
+
+
+class AsyncStoredSource(AsyncQuerySource):
+    """The source for stored records, whose filter the nodes evaluate alone.
+
+    Its actions send the `criteria` as the application gave them, so they never scan without `allow_scan`.
+    """
+
+    _key_prefix = b""
+    _decoded: Callable[[Record], Record[Any]] | None = None
+
+    def __init__(
+        self,
+        *,
+        client: "AsyncClient",
+        criteria: Criteria,
+        pages: "QueryPages",
+        page_token: str | None,
+        diagnostics: AsyncDiagnostics,
+        timeout_s: float,
+    ) -> None:
+        self._client = client
+        self._criteria = criteria
+        self._timeout_s = timeout_s
+        self.pages = pages
+        self.request = copy_message(pages.request)
+        self.page_token = page_token
+        self.send = lambda sent, accept: (sender := sender_of(client)).run(sender.core.query(sent, timeout_s, accept))
+        self.convert = lambda match: match.record
+        self.diagnostics = diagnostics
+        self.has_filter = bool(criteria.filter)
+        self.allows_scan = criteria.allow_scan
+        self.set_selects_all(criteria.filter in ("", "{}"))
+        pages.begin(page_token)
+
+    def for_view(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> Self:
+        """Makes an unread source report keys without `key_prefix`, and records as `decoded` returns them."""
+        self._key_prefix = key_prefix
+        self._decoded = decoded
+        self.convert = lambda match: decoded(match.record)
+        return self
+
+    async def delete(self) -> int:
+        await self.diagnostics.before_bulk_write()
+        request = DeleteByCriteriaRequest(criteria=self._criteria)
+        return await delete_pages(sender_of(self._client), request, self._timeout_s)
+
+    async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
+        from .match_patches import patch_matches
+
+        given = self._with_selection(options)
+        given["prefix"] = self._criteria.prefix.removeprefix(self._key_prefix)
+        return await patch_matches(self._client, self._criteria.filter, changes, given, self._key_prefix)
+
+    async def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        order_by = self.request.order_by
+        request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options["skip_locked"])
+        edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+        patch = Patch(b"", changes, **edits)
+        patch._fill_edits(request.edits)
+        timeout = timeout_in(options, self._timeout_s)
+        sender = sender_of(self._client)
+        call = sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
+        await self.diagnostics.before_patch_first(patch, order_by)
+        record, warnings = await sender.run(call)
+        await self.diagnostics.relay(warnings, order_by, warn_after_write)
+        if record is None:
+            await self.diagnostics.after_result(record)
+        if record is None or self._decoded is None:
+            return record
+        try:
+            return self._decoded(record)
+        except ValueError as error:
+            error.add_note(f"the patch has been applied, with version {record.version}")
+            raise
+
+    async def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
+        wanted = self._criteria.filter or None
+        return await self._client.aggregate(measures, filter=wanted, **self._with_selection(options))
+
+    def _with_selection(self, options: Mapping[str, Any]) -> Any:
+        criteria = self._criteria
+        selection = {
+            "prefix": criteria.prefix,
+            "hash_tag": criteria.hash_tag or None,
+            "allow_scan": criteria.allow_scan,
+        }
+        return {**options, **selection, "timeout": timeout_in(options, self._timeout_s)}
+
+
+def timeout_in(options: Mapping[str, Any], query_timeout: Any) -> Any:
+    return query_timeout if options.get("timeout") is None else options["timeout"]
