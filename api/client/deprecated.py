@@ -70,7 +70,7 @@ INSERTED_FIELDS: Mapping[tuple[type, int], tuple[str, ...]] = {
     (Delete, 3): CONDITIONS,
     (config.ClientConfig, 19): ("no_quorum_backoff_s", "watch_silence_s_max", "use_proxy"),
 }
-"""By class and number of fields in release 21e0793: the later fields that are not at the end."""
+"""The fields that were later inserted before the end of a class, by class and number of fields in release 21e0793."""
 
 MOVED_TO_ADMIN = (
     *("topology", "status", "explain", "change", "plan", "decommission", "recommission", "remove_node", "cordon"),
@@ -127,7 +127,7 @@ def add_to_client(name: str) -> None:
 
 
 def adapt_subclasses(client_class: Any) -> None:
-    """Views and transactions call `get_many` with `atomic`. An override written for 0.2.0 gets that as `consistent`."""
+    """Makes a `get_many` override written for 0.2.0 receive the argument `atomic` under its old name `consistent`."""
 
     def adapt(subclass: Any, /, **options: Any) -> None:
         super(client_class, subclass).__init_subclass__(**options)
@@ -150,7 +150,7 @@ def adapt_subclasses(client_class: Any) -> None:
 
 def add_admin_methods(client_class: type, admin_class: type) -> None:
     def admin_of(client: Any) -> object:
-        """A subclass or a mock that replaces `change` or `change_access` also gets the calls of their short forms."""
+        """Returns an admin that also sends short forms through a client's overridden `change` or `change_access`."""
         sender = sender_of(client)
         admin = admin_class(sender.core, sender.run)
         for name in ("change", "change_access"):
@@ -203,7 +203,7 @@ def load_fields(instance: Any, values: list[Any]) -> None:
 
 
 def add_resolved_changes(change: Any, resolution: Any) -> None:
-    """`Change` is the name of two things: what a watch reports, and what `MutationResult` is today.
+    """Lets `Change` also stand for what is now `MutationResult`, besides the event of a watch.
 
     The arguments of the constructor tell them apart.
     """

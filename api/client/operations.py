@@ -1,7 +1,7 @@
 """The operations on records, each with its wire form, and the types of arguments.
 
 An operation names its protobuf request in `_request_type` and writes it in `_fill`, for a call of its own as for a
-batch or a transaction. Pickles of programs name this module, so it keeps its path.
+batch or a transaction. Applications' pickles name this module, so it keeps its path.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -88,7 +88,7 @@ CONSISTENCIES: Mapping[str, kv_pb2.Consistency] = {
 }
 
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
-"""The numbers that a record can count."""
+"""The range of the numbers that `increment` can store."""
 
 VERSION_MAX = 2**64 - 1
 
@@ -230,14 +230,14 @@ class Patch(Conditional):
             request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = digits
 
     def _has_edits(self) -> bool:
-        """Whether it needs the form of feature level 3."""
+        """Whether the patch needs the `edits` message of feature level 3."""
         given = self.append, self.add_missing, self.remove, self.remove_where, self.minimum, self.maximum
         if given.count(None) < len(given) or self.keep_ttl is not True:
             return True
         return str in map(type, (self.add or {}).values())
 
     def _fill_edits(self, edits: kv_pb2.Edits) -> None:
-        from .._internal.documents.edit_arguments import (  # a program without edits starts faster
+        from .._internal.documents.edit_arguments import (  # an application without edits starts faster
             fill_edits,
             fill_new_ttl,
         )
@@ -356,7 +356,7 @@ def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
 
 
 def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
-    """Raises InvalidRequest unless it expects exactly one thing."""
+    """Returns the wire form of a comparison. Raises InvalidRequest unless it expects exactly one thing."""
     if isinstance(compare, CompareRead):
         return kv_pb2.Comparison(read_token=compare.read_token)
     if isinstance(compare, CompareNumber | CompareField):
@@ -374,8 +374,8 @@ def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
 
 
 def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
-    """Raises InvalidRequest, as the node would."""
-    from .._internal.documents.relations import check_relation  # a program without relations starts faster
+    """Returns the wire form of a number or field comparison. Raises InvalidRequest, as the node would."""
+    from .._internal.documents.relations import check_relation  # an application without relations starts faster
 
     path, operand = "", python_scalar(compare.operand)
     if isinstance(compare, CompareField) and not (
@@ -410,7 +410,7 @@ def merge_text(merge: Fields | None) -> bytes:
 
 
 def check_edit_names(edits: Mapping[str, object]) -> None:
-    """For a method that takes them as `**edits`. A misspelt one must not be ignored."""
+    """Raises TypeError for an unknown name among a method's `**edits`, so that a misspelt edit is not ignored."""
     if unknown := edits.keys() - EDIT_NAMES:
         raise TypeError(f"a patch has no option {min(unknown)!r} here; its edits are {', '.join(EDIT_NAMES)}")
 
@@ -420,14 +420,14 @@ def checked_ttl_ms(ttl: Duration) -> int:
     ttl_ms = to_ttl_ms(ttl)
     year_ms = 366 * 86_400_000
     if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms:
-        from .._internal.program_warnings import warn_program  # a program without warnings starts faster
+        from .._internal.program_warnings import warn_program  # an application without warnings starts faster
 
         warn_program("ttl looks like a Unix time, so the record expires in decades: pass the seconds from now")
     return ttl_ms
 
 
 def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
-    """For a patch that creates no record."""
+    """Checks the TTL arguments of a patch that creates no record."""
     if ttl is not None:
         to_ttl_ms(ttl)  # a collection may use it only after some pages
     if check_bool("keep_ttl", keep_ttl) and ttl is not None:
@@ -438,7 +438,7 @@ def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
 def fill_condition(
     request: MutationRequest | kv_pb2.Comparison, if_absent: bool, if_present: bool, version: int | None
 ) -> None:
-    """Follows the `_fill` of a mutation. Raises InvalidRequest if it has several conditions, or an invalid version."""
+    """Sets the condition of a filled request. Raises InvalidRequest for several conditions, or an invalid version."""
     if version is None and if_absent is False and if_present is False:
         return
     if check_bool("if_absent", if_absent) + check_bool("if_present", if_present) + (version is not None) > 1:
@@ -492,7 +492,7 @@ def index_values(name: str, values: IndexValue | Iterable[IndexValue]) -> Iterab
 
 
 def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
-    """Raises InvalidRequest if the consistency is unknown."""
+    """Returns the wire form of a consistency. Raises InvalidRequest if it is unknown."""
     if isinstance(consistency, str) and consistency in CONSISTENCIES:
         return CONSISTENCIES[consistency]
     if not isinstance(consistency, str | None):
@@ -554,14 +554,14 @@ class DeleteOptions(MutationOptions, total=False):
 
 
 class IncrementOptions(DeleteOptions, total=False):
-    """The same for `Client.increment`."""
+    """The options of `Client.increment` that do not determine the type of its result."""
 
     if_absent: bool
     ttl: Duration | None
 
 
 class SetOptions(IncrementOptions, total=False):
-    """The same for `Client.set`."""
+    """The options of `Client.set` that do not determine the type of its result."""
 
     keep_ttl: bool
 

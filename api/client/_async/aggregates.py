@@ -18,7 +18,7 @@ from .sender import AsyncSender
 async def fetch_aggregate(
     sender: AsyncSender, criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
 ) -> Aggregate:
-    """A page is merged only when it has arrived, and its retry has the same token, so no part counts twice."""
+    """Merges the nodes' pages. A page is merged only once it has arrived, so a retry counts no part twice."""
     report = new_report(named, groups_max)
     request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
     async for page in all_pages(sender, request, timeout):
@@ -34,7 +34,7 @@ async def aggregate_in_client(
     named: NamedAggregation,
     groups_max: int | None,
 ) -> Aggregate:
-    """Each page is a part, computed by the code of the nodes from the document of each record."""
+    """Aggregates the matching candidates in the client, with the code of the nodes. Each page is one part."""
     report = new_report(named, groups_max)
     async for records in candidates:
         report.examined += len(records)

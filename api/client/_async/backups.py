@@ -1,4 +1,7 @@
-"""The calls of the service Backups, which are `client.admin.backups`."""
+"""The calls of the gRPC service Backups, available as `client.admin.backups`.
+
+The protocol calls a consistent snapshot an `instant`, and a restore point a `point`.
+"""
 
 import os
 from collections.abc import Iterable
@@ -13,7 +16,7 @@ LEASE_S = 300.0
 
 
 class AsyncBackupCalls:
-    """Each call is repeated, at any endpoint, until its timeout. backups.proto describes them and their messages."""
+    """The calls that backups.proto describes. Each is retried, at any endpoint, until its timeout."""
 
     def __init__(self, core: ClientCore, run: AsyncRun) -> None:
         self._core = core
@@ -22,7 +25,7 @@ class AsyncBackupCalls:
     async def begin(
         self, lease_s: float = LEASE_S, *, begins_journal: bool = False, timeout: Duration | None = None
     ) -> pb2.BeginInstantResponse:
-        """Takes an instant of the whole cluster, which keeps it for `lease_s`."""
+        """Takes a consistent snapshot of the whole cluster, which keeps it for `lease_s`."""
         request = pb2.BeginInstantRequest(
             request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s), begins_journal=begins_journal
         )
@@ -44,12 +47,12 @@ class AsyncBackupCalls:
         return response
 
     async def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
-        """Renews the lease of an instant. Raises Conflict (INSTANT_LOST)."""
+        """Renews the lease of a snapshot. Raises Conflict (INSTANT_LOST)."""
         request = pb2.KeepInstantRequest(instant=instant, lease_ms=lease_ms(lease_s))
         await self._run(self._core.bulk_read(request, timeout))
 
     async def end(self, instant: bytes, *, timeout: Duration | None = None) -> None:
-        """Ends an instant, unless it has ended."""
+        """Releases a snapshot, unless it has already ended."""
         await self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=instant), timeout))
 
     async def record(self, backup: pb2.RecordBackupRequest, *, timeout: Duration | None = None) -> None:
@@ -86,7 +89,7 @@ class AsyncBackupCalls:
     async def take_point(
         self, journal: bytes, kept_from: Iterable[int], lease_s: float = LEASE_S, *, timeout: Duration | None = None
     ) -> pb2.BeginInstantResponse:
-        """Ends the current intervals of a journal at one instant. Raises Conflict (JOURNAL_LOST)."""
+        """Ends the current intervals of a journal at one consistent snapshot. Raises Conflict (JOURNAL_LOST)."""
         request = pb2.TakePointRequest(journal=journal, kept_from=kept_from, lease_ms=lease_ms(lease_s))
         response: pb2.TakePointResponse = await self._run(self._core.point(request, timeout))
         return response.point
@@ -106,7 +109,7 @@ class AsyncBackupCalls:
     async def record_point(
         self, created_ms: int, *, slot: str = "", journal: bytes = b"", timeout: Duration | None = None
     ) -> None:
-        """Reports a stored point, which the status of the cluster then shows. The time 0 removes the slot."""
+        """Reports a stored restore point, which the cluster's status then shows. The time 0 removes the slot."""
         request = pb2.RecordPointRequest(created_ms=created_ms, slot=slot, journal=journal)
         await self._run(self._core.repeatable_change(request, timeout))
 
@@ -118,7 +121,7 @@ class AsyncBackupCalls:
     async def state(
         self, *, wants_whole_point_ms: int | None = None, timeout: Duration | None = None
     ) -> pb2.GetModeResponse:
-        """Returns the mode, the slots, and whether somebody waits for a standby to be at a whole point."""
+        """Returns the mode, the slots, and whether somebody waits for a standby to finish a restore point."""
         request = pb2.GetModeRequest(wants_whole_point_ms=wants_whole_point_ms)
         response: pb2.GetModeResponse = await self._run(self._core.bulk_read(request, timeout))
         return response
@@ -128,7 +131,7 @@ class AsyncBackupCalls:
         await self._run(self._core.repeatable_change(pb2.ChangeModeRequest(mode=mode), timeout))
 
     async def advance_standby(self, mode: pb2.ClusterMode, *, timeout: Duration | None = None) -> int:
-        """As `change_mode`, for a standby that stays one. Returns the number of its records without a TTL."""
+        """Changes the mode of a standby that remains a standby. Returns the number of its records without a TTL."""
         request = pb2.AdvanceStandbyRequest(mode=mode)
         response: pb2.AdvanceStandbyResponse = await self._run(self._core.repeatable_change(request, timeout))
         return response.lasting_keys

@@ -1,4 +1,4 @@
-"""The client that programs create. See docs/reference/python.md."""
+"""The client that applications create. See docs/reference/python.md."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
@@ -229,7 +229,7 @@ class AsyncClient:
 
     @admin.setter
     def admin(self, replacement: AsyncAdmin) -> None:
-        """For mocks, and for subclasses that have an attribute of this name."""
+        """Overrides `admin`, for mocks and for subclasses that have an attribute of this name."""
         vars(self)["admin"] = replacement
 
     @admin.deleter
@@ -1136,7 +1136,7 @@ class AsyncClient:
         Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
         if the name is in use.
         """
-        from .signed_fields import fit_signs_to_cluster  # most programs start faster without it
+        from .signed_fields import fit_signs_to_cluster  # most applications start faster without it
 
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
@@ -1176,7 +1176,7 @@ class AsyncClient:
 
         Raises ChangeRefused if the index does not exist or is already being rebuilt with a different definition.
         """
-        from .signed_fields import fit_signs_to_cluster  # most programs start faster without it
+        from .signed_fields import fit_signs_to_cluster  # most applications start faster without it
 
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
@@ -1365,7 +1365,7 @@ class AsyncClient:
         return AsyncRateLimiter(client=self, name=name, limit=limit, per=per)
 
     def _present_pages(self, watched: WatchRequest, timeout: Duration | None) -> Callable[[], Awaitable[PresentPage]]:
-        """The function that reads the next page of the records that a watch selects, also after an error."""
+        """Returns a function that reads the next page of the watched records. It can be called again after an error."""
         if watched.HasField("prefix"):
             return self.scan(prefix=watched.prefix, timeout=timeout)._next_page
         if watched.HasField("index"):

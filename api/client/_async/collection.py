@@ -140,8 +140,8 @@ if TYPE_CHECKING:
     from .transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
-KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (programs see the name)
-"""With a shard key, the `key_type` is that of the keys within a shard."""
+KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (the name is public)
+"""The type of the keys within a shard, which is the `key_type` of a collection with a shard key."""
 
 BOUNDS = ("start", "end", "after")
 
@@ -435,7 +435,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         return without_errors(results) if raise_on_error else results
 
     def _whole_operation(self, operation: Any) -> Any:
-        """The client refuses an object that is no operation."""
+        """Returns the operation with its full key and encoded value. The client refuses any other object."""
         if isinstance(operation, Set):
             whole_key = self.key(operation.key)
             return replace(operation, key=whole_key, value=self._encoded(whole_key, operation.value, None))
@@ -720,7 +720,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         return count
 
     def _range(self, given: Mapping[str, Any]) -> tuple[Any, ModelFilter]:
-        """The options with checked texts as their bounds, and the filter, which it takes out of them."""
+        """Returns the options with validated string bounds, and separately their filter."""
         bounds = {name: bound_text(name, given[name]) for name in BOUNDS if given.get(name) is not None}
         self._keys.check_bounds(given.get("prefix"), *bounds.values())
         options = {**given, **bounds}
@@ -1038,9 +1038,9 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     def _query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions, tests: ModelFilter
     ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
-        """The arguments of the client for a query in the terms of the model, and the indexes that it uses.
+        """Translates a lookup into arguments for the client, and returns these with the indexes that it uses.
 
-        It adds to `tests` what these indexes can't tell.
+        It adds to `tests` the conditions that these indexes can't decide.
         """
         index = self._indexes.named(name)
         if not isinstance(where := options.get("where") or {}, Mapping):
@@ -1079,7 +1079,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     def _leave_out_outdated(
         self, name: str, options: ModelMatchOptions, query: Mapping[str, Any], wanted: ModelFilter
     ) -> None:
-        """An index has a computed field as it was stored, which only the object can confirm (P21)."""
+        """Makes `wanted` recheck computed fields on the objects, because an index has their stored values (P21)."""
         model: type = self.model
         if not indexes_with_computed(model).isdisjoint((name, *(options.get("where") or ()))):
             wanted.require_of_outdated(self._selected_entries(name, options, query).stand_for)
@@ -1087,7 +1087,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     async def _checked_query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
     ) -> tuple[dict[str, Any], ModelFilter]:
-        """Checks the definitions first: another index of the same name would count or delete other records."""
+        """Translates a lookup and checks its indexes: another index of the same name would select other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
         wanted = ModelFilter(model=self.model, given=options.get("filter"))
         query, indexes = self._query(name, value, options, wanted)

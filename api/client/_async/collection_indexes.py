@@ -36,17 +36,17 @@ if TYPE_CHECKING:
     from .client import AsyncClient
 
 SAMPLE_RECORDS = 200
-"""So many are checked at each start of a program."""
+"""The number of records that `ensure_indexes` checks if it has built no index."""
 
 LISTING_AGE_S_MAX = 60
-"""For so long a query may scan, or use a worse index, after one is created that its model does not declare."""
+"""How long an index listing is cached. Until then, a query may overlook a new index that its model lacks."""
 
 LISTING_TIMEOUT_S = 2
-"""A listing waits for silent partitions, which the query may not need."""
+"""The timeout of a query's index listing, which waits for silent partitions that the query may not need."""
 
 
 class AsyncCollectionIndexes:
-    """The indexes of a whole collection. Its shards share them, and so what is known about them."""
+    """The indexes of a whole collection, and what is known about them. Its shards share this object."""
 
     def __init__(self, *, client: "AsyncClient", keys: CollectionKeys, index_prefix: str) -> None:
         self._client = client
@@ -58,7 +58,7 @@ class AsyncCollectionIndexes:
 
     @property
     def _sender(self) -> AsyncSender:
-        """Not stored, because a test may redirect the client."""
+        """The client's sender. It is looked up each time, because a test may redirect the client."""
         return sender_of(self._client)
 
     def named(self, name: str) -> ModelIndex:
@@ -94,7 +94,7 @@ class AsyncCollectionIndexes:
     async def _create_index(
         self, index: ModelIndex, listing: IndexListing, *, wait: bool, timeout: Duration | None
     ) -> DeclaredIndex:
-        """An index that is listed keeps its definition, which `check_definition` has accepted."""
+        """Creates an index or waits for it. A listed one keeps its definition, which `check_definition` accepted."""
         name = index.definition.name
         found = listing.indexes.get(name)
         fields = found.fields if found and found.state != "DROPPING" else index.requested_fields(listing.latest_rules)
@@ -151,7 +151,7 @@ class AsyncCollectionIndexes:
         ]
 
     async def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
-        """For the records with these keys, which may be those of a shard."""
+        """Returns a checker for the records under `keys`, which may be those of one shard."""
         try:
             existing = (await index_listing(self._sender, timeout)).indexes
         except Unsupported:  # below feature level 2
@@ -170,7 +170,7 @@ class AsyncCollectionIndexes:
         ]
 
     async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        """The same selection, for all indexes that the cluster has now."""
+        """Lists the cluster's indexes, and returns the selection translated for all of them."""
         recent = self._sender.recent_indexes
         recent.indexes = tuple((await index_listing(self._sender, timeout)).indexes.values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
@@ -187,7 +187,7 @@ class AsyncCollectionIndexes:
         return selection.served_by(self._undeclared_among(recent.indexes))
 
     async def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
-        """The fields of an order with each zone that an index has for them, if that has gaps."""
+        """Returns the order's time fields, each with the zones of its indexes in which the clock skips times."""
         model = self._keys.model
         times = selection.order.times
         found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
@@ -234,13 +234,14 @@ class AsyncCollectionIndexes:
             self._trusts_keys = True
 
     async def _check_keys(self, timeout: Duration | None) -> None:
-        """A key that does not begin with a brace sorts before or after all that do, so the ends prove there is none.
+        """Raises Conflict if the first or last record is outside its shard.
 
-        Records that were stored by another shard key show there, too.
+        A key without a leading brace sorts before or after all keys with one, so the two ends reveal it. Records that
+        were stored under another shard key show there too.
         """
         if not isinstance(keys := self._keys, ShardedKeys):
             return
-        with suppress(AccessDenied):  # a user may have the rights for one shard only
+        with suppress(AccessDenied):  # a user may have permissions for one shard only
             for descending in (False, True):
                 async for record in self._client.scan(
                     prefix=keys.root, descending=descending, limit=1, timeout=timeout
@@ -249,7 +250,7 @@ class AsyncCollectionIndexes:
                         raise Conflict(Reason.INDEX_NOT_READY, f"queries would miss records, because {problem}")
 
     async def check_existence(self, indexes: AbstractSet[ModelIndex], timeout: Duration | None) -> None:
-        """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
+        """Raises unless the indexes exist as declared. The cluster would treat an unknown name as an empty index."""
         if indexes <= self._known_to_exist:
             return
         listing = await index_listing(self._sender, timeout)
@@ -261,7 +262,7 @@ class AsyncCollectionIndexes:
         self._known_to_exist |= indexes
 
     async def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:
-        """Another program may have rebuilt an index since it was checked."""
+        """Checks the indexes again before a delete, because another application may have rebuilt them."""
         existing = (await index_listing(self._sender, timeout)).indexes
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):

@@ -1,4 +1,4 @@
-"""The I/O of AsyncClient on grpc.aio and direct connections. _blocking/connections.py has the same for Client."""
+"""The I/O of AsyncClient, over grpc.aio and direct connections. _blocking/connections.py does the same for Client."""
 
 import asyncio
 import os
@@ -38,7 +38,7 @@ Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
 
 LANES_WITH_WINDOW = frozenset({"queries", "lookups"})
-"""Writes wait in the coalescer, where more of them make each one cheaper."""
+"""The kinds of calls whose concurrency is limited. Writes wait in the coalescer instead, which batches them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class AsyncConnections:
 
     @property
     def watches(self) -> WatchMultiplexer:
-        """Those of the running loop. Without one, only the token of a watch can be read."""
+        """The watches of the running loop. Without a loop, only the token of a watch can be read."""
         try:
             return self._here().watches
         except (RuntimeError, ValueError):
@@ -83,7 +83,7 @@ class AsyncConnections:
 
     @property
     def traffic(self) -> Traffic:
-        """That of the running loop. Raises what `check_usable` raises."""
+        """The windows and coalescing state of the running loop. Raises what `check_usable` raises."""
         return self._here().traffic
 
     def check_usable(self) -> None:
@@ -185,7 +185,7 @@ class LoopConnections:
         self._pool = ChannelPool(tls, self._connect)
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
-        """What grpc.aio makes of the metadata. It would do so for each call, though all have the same."""
+        """The metadata in grpc.aio's form. It is cached, because gRPC would convert it for each call."""
         self._is_closed = False
         self._loop = asyncio.get_running_loop()
         self._calls: set[grpc.aio.Call] = set()
@@ -205,7 +205,7 @@ class LoopConnections:
             add_generator(cast("AsyncGenerator[None, None]", self))
 
     async def aclose(self) -> None:
-        """The loop ends. Running calls continue, because the program's own generators may be cleaning up."""
+        """Cleans up when the loop ends. Running calls continue, as the application's generators may be cleaning up."""
         self._pool.take_all()
         self._direct.end()
         FORKS.has_garbage = True
@@ -232,12 +232,12 @@ class LoopConnections:
         await self._let_cancelled_calls_end()
 
     async def _let_cancelled_calls_end(self) -> None:
-        """gRPC reports their end to this loop, and can't be asked about it. If it is closed, the next logs an error."""
+        """Waits briefly for cancelled calls. gRPC reports their end to this loop, and logs an error if it is closed."""
         if (left_s := self._cancelled_at + CANCELLATION_S - now_s()) > 0:
             await asyncio.sleep(left_s)
 
     def cut_calls(self) -> bool:
-        """See `AsyncCalls`. A loop in another thread does it itself, and then waits for the fork."""
+        """Cancels the running calls before a fork; see `AsyncCalls`. A loop in another thread does so, then pauses."""
         if not self._calls or self._loop.is_closed():
             return False
         if self._loop.is_running() and not is_current(self._loop):
@@ -253,7 +253,7 @@ class LoopConnections:
             FORKS.wait()
 
     async def _answer(self, call: Any, waiting: Awaitable[Any]) -> Any:
-        """What the call returns or reads. Raises grpc.RpcError, also if a fork has cancelled it."""
+        """Returns the result of `waiting` for a call. Raises grpc.RpcError, also if a fork has cancelled the call."""
         self._calls.add(call)
         try:
             return await waiting
@@ -267,7 +267,7 @@ class LoopConnections:
             self._calls.discard(call)
 
     def send(self, send: SendRequest) -> Awaitable[Event]:
-        """On a direct connection only mutations share calls, which lets them share entries and write cycles."""
+        """Sends a request. On a direct connection only writes are coalesced, to share log entries and group commits."""
         kind = type(send.request)
         may_share = send.may_coalesce and self._config.coalesce and kind in OPERATION_KINDS
         if (kind is GetRequest or not may_share) and (answer := self._direct.send(send)) is not None:
@@ -363,17 +363,17 @@ def is_current(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def may_wait_for_calls(_running: Callable[..., object]) -> bool:
-    """A task interrupts no other one."""
+    """Always true, because a task never interrupts another one, as a signal handler interrupts a thread."""
     return True
 
 
 async def pause_before_refusal(_traffic: Traffic, _left_s: float) -> None:
-    """A caller that repeats its call at once must let the others run."""
+    """Yields to other tasks, in case the refused caller repeats its call at once."""
     await asyncio.sleep(0)
 
 
 class AsyncWakeup:
-    """Wakes one task. It is cheaper than an `AsyncSignal`, which counts if each call needs one."""
+    """Wakes one task. It is cheaper than an `AsyncSignal`, which matters when each call needs one."""
 
     _is_set = False
     _waiting: "asyncio.Future[None] | None" = None
@@ -383,7 +383,7 @@ class AsyncWakeup:
         self._end_sleep()
 
     async def sleep(self, seconds: float) -> bool:
-        """Returns whether it is set."""
+        """Sleeps until the wakeup is set or `seconds` have passed. Returns whether it is set."""
         if not self._is_set:
             loop = asyncio.get_running_loop()
             self._waiting = loop.create_future()
@@ -419,7 +419,7 @@ class AsyncSignal:
 
 
 class AsyncRepeater:
-    """Runs `step` in a task, again and again. It returns the pause before the next time, or None to end."""
+    """Runs `step` repeatedly in a task. Each step returns the pause before the next one, or None to end."""
 
     def __init__(self, pause_s: float, step: Callable[[], Awaitable[float | None]]) -> None:
         self._pid = os.getpid()
@@ -431,7 +431,7 @@ class AsyncRepeater:
             pause_s = await step()
 
     async def stop(self) -> None:
-        """No further step begins. Waits for the running one, if it is on this loop. Raises RuntimeError in a fork."""
+        """Stops repeating, and waits for a running step on this loop. Raises RuntimeError in a forked process."""
         check_same_process(self._pid)
         if not is_current(loop := self._task.get_loop()):
             with suppress(RuntimeError):  # the loop is closed

@@ -37,10 +37,10 @@ class AsyncDiagnostics:
     """The checks of one call. Those that depend on `is_enabled` send no request with the default settings."""
 
     may_sample = True
-    """False for a read that must not depend on the leaders, or whose empty result means nothing."""
+    """Whether checks may read samples: not for a read that avoids the leaders, or whose empty result means nothing."""
 
     has_model = False
-    """A field that a model declares is never a typo."""
+    """Whether a model has checked the fields, so that none of them can be a typo."""
 
     scope = Scope()
     _filter: Filter | None = None
@@ -58,7 +58,7 @@ class AsyncDiagnostics:
 
     @property
     def sender(self) -> AsyncSender:
-        """Not stored, because a test may redirect the client."""
+        """The client's sender. It is looked up each time, because a test may redirect the client."""
         return sender_of(self._owner)
 
     @property
@@ -78,7 +78,7 @@ class AsyncDiagnostics:
         return is_new
 
     def _warn(self, messages: Iterable[str]) -> None:
-        """If a warning is raised as an error, it must also stop the next such call."""
+        """Issues warnings. If one is raised as an error, releases the checks, so that the next such call fails too."""
         try:
             for message in messages:
                 warn_program(message)
@@ -93,7 +93,7 @@ class AsyncDiagnostics:
         return field_uses(self._filter) if self._filter and not self.has_model else {}
 
     async def _field_mistakes(self, sampler: AsyncSampler, fields: "Sequence[FieldUse]") -> list[str] | None:
-        """Returns None if the sample proves nothing. A field may be rare, so it is searched for before a warning."""
+        """Returns the warnings for `fields`, or None if the sample proves nothing. Searches for rare fields first."""
         is_filter = any(each.operands for each in fields)
         named = list(self._filter_fields()) if is_filter else [each.path for each in fields]
         sample = await sampler.records(self.scope)
@@ -120,7 +120,7 @@ class AsyncDiagnostics:
         return negated
 
     async def before_bulk_write(self, patch: Patch | None = None) -> None:
-        """A negation of a misspelled field selects every record, so this check always runs, until it has passed."""
+        """Checks negated fields, always and until they have passed, because a misspelled one selects every record."""
         negated = self._negated_fields(patch)
         history = self.sender.check_history
         subject = (repr(self.scope), *(each.shape for each in negated))
@@ -145,7 +145,7 @@ class AsyncDiagnostics:
         await self._check_dotted_names(self._new_dotted_names(call_rules.merged_names(patch)))
 
     async def _check_dotted_names(self, dotted: Sequence[Path]) -> None:
-        """Runs with the default settings too, because a name that was meant as a path does lasting harm."""
+        """Warns of a dotted name that was meant as a path. That does lasting harm, so it is checked by default."""
         if dotted and not self.has_model:
             self._warn((await self._sampler.records(self.scope, self._filter)).dotted_mistakes(dotted))
 
@@ -167,7 +167,7 @@ class AsyncDiagnostics:
         return now_s() - started_at
 
     def before_patch_of(self, record: Record, patch: Patch) -> None:
-        """Needs no request, because a transaction has read the record."""
+        """Checks a patch against a record that a transaction has already read, so it sends no request."""
         merge = call_rules.merged_names(patch)
         call_rules.check_update_operators(merge)
         if dotted := list(call_rules.dotted_names(merge)):
@@ -177,7 +177,7 @@ class AsyncDiagnostics:
         return [each for each in call_rules.dotted_names(merge) if self._is_new("dots", each, key)]
 
     async def after_result(self, result: object) -> None:
-        """An empty result can be due to any field of the filter, and any other result only to a negated one."""
+        """Checks the filter: all of its fields after an empty result, and otherwise only the negated ones."""
         if not result and self.may_sample and not self.has_model:
             call_rules.check_prefix(self.scope.prefix)
         if self.is_enabled:
@@ -199,7 +199,7 @@ class AsyncDiagnostics:
                     self._warn(sample.order_mistakes(field.path, texts, "in an order"))
 
     async def _may_be_converted(self, path: str) -> bool:
-        """An order reads a field as its index does."""
+        """Whether an index may convert the field to a number, in which case an order does so too."""
         if (indexes := await self._sampler.indexes()) is None:
             return True
         prefix = to_bytes("prefix", self.scope.prefix or b"")
@@ -258,7 +258,7 @@ class AsyncDiagnostics:
                 self._warn([f"the index reads one field named {path!r}: {advice}"])
 
     async def check_unique_indexes(self, model: type, wanted: "Iterable[ModelIndex]") -> None:
-        """Runs before a write through a model that declares these indexes."""
+        """Warns before a write through a model if one of its unique indexes is missing."""
         new = [each for each in wanted if self._is_new("unique index", each.definition)]
         if new and (existing := await self._sampler.indexes()) is not None:
             from .._models.model_checks import unique_index_mistakes
@@ -266,7 +266,7 @@ class AsyncDiagnostics:
             self._warn(unique_index_mistakes(model, new, existing))
 
     async def check_key_type(self, keys: "CollectionKeys", *, before_write: bool) -> None:
-        """Runs before the nodes count or change records whose keys the client does not see.
+        """Warns of keys that don't fit the `key_type`, before the nodes count or change records unseen by the client.
 
         Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
         """
@@ -332,5 +332,5 @@ def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | N
 def lookup_diagnostics(
     owner: HasSender, name: str, value: object, prefix: bytes = b"", /, **options: Any
 ) -> AsyncDiagnostics:
-    """`prefix` is the key prefix of a view, and `options` are those of the lookup."""
+    """Returns the checks for an index lookup with these `options`. `prefix` is the key prefix of a view."""
     return AsyncLookupDiagnostics(owner=owner, name=name, value=value, options=options, prefix=prefix)

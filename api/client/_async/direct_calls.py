@@ -23,7 +23,7 @@ from .._transport.direct_socket import DirectSocket, connection_lost, no_answer,
 from .watchdog import AsyncWatchdog
 
 CHECK_INTERVAL_S = 0.05
-"""How often a connection with calls looks for those that were cancelled. It also does at the earliest deadline."""
+"""How often a connection with calls looks for cancelled ones. It also checks at the earliest deadline."""
 
 CHECK_S_PER_CALL = 5e-6
 """A check visits every call, so the next one waits at least this long for each of them."""
@@ -32,7 +32,7 @@ WRITE_BYTES = 64 * KIB
 """Further requests wait unsent until the socket has taken this much, so they can still expire without an effect."""
 
 READS_PER_TURN_MAX = 64
-"""With TLS a read returns one record, which may be a single response."""
+"""The most reads in one iteration of the loop. With TLS a read returns one record, which may be one response."""
 
 DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], bytes, SendRequest]
 """The future of the caller, the deadline, the row of `DirectSocket.methods`, the encoded request, and the attempt."""
@@ -66,7 +66,7 @@ class DirectLink:
         self._loop.add_reader(taken.descriptor, self._read)
 
     def send(self, send: SendRequest) -> "asyncio.Future[Event] | None":
-        """The response or the error, within `send.timeout_s`. None if the request must use gRPC."""
+        """Returns a future of the response or error, due within `send.timeout_s`. None if gRPC must be used."""
         taken, request = self._socket, send.request
         method = taken.methods.get(type(request))
         if method is None or len(body := request.SerializeToString()) > taken.request_bytes_max:
@@ -231,7 +231,7 @@ class DirectLink:
         )
 
     def _end_late_calls(self, now: float) -> float:
-        """Returns the earliest deadline of the others."""
+        """Ends the calls that are cancelled, late or unanswered. Returns the earliest deadline of the others."""
         earliest, is_dead = inf, False
         for number, call in list(self._sent.items()):
             future, deadline, _, _, send = call
@@ -292,12 +292,12 @@ class DirectLinks:
         self._pid = os.getpid()
         self._by_address: dict[str, DirectLink] = {}
         self._links: list[DirectLink] = []
-        """Also those that are ending."""
+        """All open connections, including those that are ending."""
         if not IS_POSIX and not isinstance(self._loop, asyncio.SelectorEventLoop):  # it can't watch a socket
             pool.end()
 
     def send(self, send: SendRequest) -> "asyncio.Future[Event] | None":
-        """The response or the error, within `send.timeout_s`. None if the request must use gRPC."""
+        """Returns a future of the response or error, due within `send.timeout_s`. None if gRPC must be used."""
         link = self._by_address.get(send.address)
         if link is None or link.is_ending:
             if (taken := self._pool.take(send.address, now_s())) is None:
@@ -311,7 +311,7 @@ class DirectLinks:
         return link.send(send)
 
     def end(self) -> None:
-        """The connections close after their last calls."""
+        """Makes each connection close after its last call."""
         self._pool.end()
         for link in self._links:
             link.end()

@@ -12,7 +12,7 @@ from ..results import (
 )
 from .diagnostics import AsyncDiagnostics
 
-Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
+Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (the name is public)
 
 
 class AsyncResults(AsyncIterator[Item]):
@@ -25,7 +25,7 @@ class AsyncResults(AsyncIterator[Item]):
         self._convert: Callable[[Any], Item] | None = None
         self._has_results = False
         self._ahead: list[Item] = []
-        """The first result, if `exists` has read it and the program has not."""
+        """The first result, if `exists` has read it and the application has not."""
         self._token_of_ahead: str | None = None
         self._diagnostics: AsyncDiagnostics | None = None
 
@@ -91,15 +91,12 @@ class AsyncResults(AsyncIterator[Item]):
         return self._pages.token_of_previous()
 
     def _converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
-        """From now on returns what `convert` makes of each result. Views use it.
-
-        A result of which it makes None is left out.
-        """
+        """Makes the iterator return `convert(result)` for each result, and skip those for which that is None."""
         self._convert = convert
         return self
 
     def _before_each_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """From now on calls `check` before it fetches a page. Collections use it."""
+        """Makes the iterator call `check` before it fetches a page."""
         fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
@@ -109,7 +106,7 @@ class AsyncResults(AsyncIterator[Item]):
         self._fetch = checked_page
 
     def _after_each_page(self, check: Callable[[list[Any]], Awaitable[None]]) -> None:
-        """From now on calls `check` with each page that it has fetched. Collections use it."""
+        """Makes the iterator call `check` with each page that it has fetched."""
         fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
@@ -120,7 +117,7 @@ class AsyncResults(AsyncIterator[Item]):
         self._fetch = checked_page
 
     def _after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """From now on calls `check` after each page without results. Collections use it."""
+        """Makes the iterator call `check` after each page without results."""
 
         async def check_if_empty(page: list[Any]) -> None:
             if not page:
@@ -182,7 +179,7 @@ class AsyncMatches(AsyncResults[Match[Found]]):
         return self._pages.is_compound
 
     def _within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "AsyncMatches[Any]":
-        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        """Restricts an unread query to the keys of a view. Its page tokens then belong to that view."""
         self._pages.begin(page_token, prefix)
         self._convert = convert
         return self

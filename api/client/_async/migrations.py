@@ -36,7 +36,7 @@ class AsyncPageMigration:
         self.rewritten += len(self._writes(records))
 
     async def run(self, records: Sequence[Record]) -> None:
-        """Reads a record again if somebody else has changed it, until the timeout."""
+        """Rewrites the records. Until the timeout, it reads a record again if another writer has changed it."""
         client, timeout = self._client, self._timeout
         timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
         changed = await self._store(self._writes(records))
@@ -62,7 +62,7 @@ class AsyncPageMigration:
         return writes
 
     async def _store(self, writes: Sequence[Set[bytes] | Move]) -> list[bytes]:
-        """Returns the keys of the records that have changed since they were read."""
+        """Applies the writes, and returns the keys of the records that have changed since they were read."""
         changed = []
         for move in [each for each in writes if isinstance(each, Move)]:
             changed += await self._move(move)
@@ -80,7 +80,7 @@ class AsyncPageMigration:
         return changed
 
     async def _move(self, move: Move) -> list[bytes]:
-        """Returns the key of the record if that has changed since it was read."""
+        """Moves a record to its shard. Returns its key if the record has changed since it was read."""
         key = move.record.key
         transaction = self._client.transact().when(*move.comparisons()).then(*move.operations())
         try:

@@ -78,7 +78,7 @@ async def all_pages(sender: AsyncSender, request: Any, timeout: Duration | None)
 
 
 async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
-    """The pages of a count in an index."""
+    """Yields the pages of a count in an index."""
     async for page in all_pages(sender, request, timeout):
         if page.next_page_token and not request.page_token:
             warn_of_moving_records(sender)
@@ -86,7 +86,7 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
 
 
 def warn_of_moving_records(sender: AsyncSender) -> None:
-    """For a count of several pages."""
+    """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
         warn_program(MOVING_RECORDS)
 
@@ -120,13 +120,13 @@ async def delete_pages(sender: AsyncSender, request: Any, timeout_s: float) -> i
 
 
 async def names_with_entries(sender: AsyncSender) -> list[str]:
-    """Those of `index_sizes`, without its warning about the numbers."""
+    """Returns the names that `index_sizes` would return, without its warning about the numbers."""
     pages = all_pages(sender, ListIndexesRequest(), None)
     return sorted({index.name async for page in pages for index in page.indexes})
 
 
 async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`.
+    """Lists the indexes without calling `list_indexes`, which a subclass written for 0.2.0 may have overridden.
 
     With a `name`, other indexes may be left out.
     """

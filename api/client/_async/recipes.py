@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from .client import AsyncClient
 
 SAFE_SHARE = 0.8
-"""A holder relies on this share of the TTL. Its clock may be 10 % slow and that of the leader 10 % fast (P7)."""
+"""The fraction of the TTL that a holder relies on. Its clock may be 10 % slow and the leader's 10 % fast (P7)."""
 
 RENEWALS_PER_TTL = 4
 RETRY_PAUSE_S = 0.1
@@ -132,7 +132,7 @@ class AsyncLock:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """Raises Conflict (LOCK_LOST) if the lock was not held throughout."""
+        """Releases the lock. Raises Conflict (LOCK_LOST) if it was not held throughout."""
         if not await self.release() and kind is None:
             message = f"the lock {format_key(self.key)} was lost before its release, so others may have held it"
             raise error_for(Reason.LOCK_LOST, message, {"token": str(self.token)}) from self._renewal_error
@@ -165,14 +165,14 @@ class AsyncLock:
             await waiter.leave(CLEANUP_S_MAX)
 
     async def _renew(self) -> float | None:
-        """Returns the time until the next renewal, None if there can be none."""
+        """Renews the lease. Returns the time until the next renewal, or None if there can be none."""
         sent_at, token = now_s(), self.token
         try:
             await self._client.touch(self.key, self._ttl_s, if_version=token)
         except (*TRANSIENT_ERRORS, InDoubt, ReadOnly) as error:  # a freeze may end before the lock does
             self._renewal_error = error
             return RETRY_PAUSE_S
-        except (RingholdError, ValueError) as error:  # the record is gone, or the right, or the client is closed
+        except (RingholdError, ValueError) as error:  # the record is gone, or the permission, or the client is closed
             if token == self.token:
                 self._renewal_error, self._held_until = error, -inf
             return None
@@ -190,7 +190,7 @@ class AsyncLock:
 
 
 async def renew_unless_dropped(method: "WeakMethod[Callable[[], Awaitable[float | None]]]") -> float | None:
-    """The reference is weak, so that a lock which nobody can release expires."""
+    """Renews a lock through a weak reference, so that a lock which nobody can release expires."""
     renew = method()
     return None if renew is None else await renew()
 

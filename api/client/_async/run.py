@@ -1,4 +1,4 @@
-"""How the parts of a client send their calls: once, or until nobody else writes in between."""
+"""The ways in which the parts of a client run their calls: once, or until no other write intervenes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

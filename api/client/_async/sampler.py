@@ -38,7 +38,7 @@ class Scope(NamedTuple):
 
 
 class AsyncSampler:
-    """A failed request gives an empty or unknown result, because the call may need fewer permissions or partitions.
+    """Reads samples of stored data. Errors give an empty or unknown result, as the call itself may still succeed.
 
     If the sample `is_required`, transient errors are raised instead.
     """

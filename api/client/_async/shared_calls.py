@@ -1,4 +1,4 @@
-"""Sends the shared calls of coalescing.py to one node, with futures and timers."""
+"""Sends concurrent operations to one node as one batch. The decisions are in _core/coalescing.py; this adds the I/O."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,7 +10,7 @@ from .._core.config import ClientConfig
 from .._transport.channels import now_s
 
 TIMER_S_MIN = 0.001
-"""The event loop's clock may differ from the client's: a timer that fires too early is set again, after this time."""
+"""The delay before a timer that has fired too early fires again. The loop's clock may differ from the client's."""
 
 
 class Coalescer:

@@ -41,7 +41,7 @@ class AsyncTransaction:
             warnings.warn(message, RingholdWarning, stacklevel=2)
 
     def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[float]]) -> Self:
-        """`check` gets the operations before a commit, may warn, and returns the seconds that it took."""
+        """Sets a `check` that receives the operations before a commit, may warn, and returns the seconds it took."""
         self._check = check
         return self
 

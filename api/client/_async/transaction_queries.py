@@ -25,7 +25,7 @@ from .sender import AsyncSender
 Convert: TypeAlias = Callable[[Record], Any]
 
 CANDIDATES_FACTOR = 8
-"""If the client's test has left too few of the records, it asks for so many times more."""
+"""The factor by which the request's limit grows if the client's test has left too few records."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,7 +144,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
 
 
 async def records_and_token(sender: AsyncSender, query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
-    """For the command line, whose user gives the read token to a transaction."""
+    """Runs a query for the command line. Returns the records, and a read token that a transaction can check."""
     request = copy(query)
     request.limit = limit_to_send(limit)
     page = await sender.run(sender.core.guarded_query(request, None))
@@ -154,7 +154,7 @@ async def records_and_token(sender: AsyncSender, query: QueryRequest, limit: int
 
 
 def limit_to_send(limit: int | None) -> int:
-    """0 stands for all matches, which are never as many as a limit that the field may not hold."""
+    """Returns the limit for a request. 0 means all matches, and replaces a limit that no query can reach."""
     return limit if limit is not None and limit <= 2 * EXAMINED_MAX else 0
 
 

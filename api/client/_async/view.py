@@ -548,7 +548,7 @@ class AsyncView(Generic[Decoded]):
         return list(counts.values())
 
     async def _first_count(self, request: Any, options: MatchOptions) -> Any:
-        """The first page of the nodes' count. None below feature level 4. If another refusal holds, `find` gets it."""
+        """Returns the first page of the nodes' count, or None if they refuse or are below feature level 4."""
         request.counted_prefix = self.prefix
         try:
             page = await sender_of(self.client).bulk_read(request, options.get("timeout"))
@@ -566,7 +566,7 @@ class AsyncView(Generic[Decoded]):
     async def _counted_matches(
         self, name: str, value: IndexSelection | NoDefault, options: MatchOptions
     ) -> AsyncIterator[Match[Any]]:
-        """In place of the nodes' count. No record can move within one whole value."""
+        """Yields the matches for the client to count. Warns if records can move between pages, unlike in one value."""
         matches = self.client.find(name, value, with_records=False, **options)
         page = await matches._next_page()
         if matches.next_page_token and not (page and value in (page[0].index_value, page[0].decoded_index_value)):
@@ -633,7 +633,7 @@ class AsyncView(Generic[Decoded]):
             raise InvalidRequest(Reason.FILTER_INVALID, 'a filter reads JSON, and the codec of this view is "msgpack"')
 
     def _select(self, options: RangeOptions) -> None:
-        """Turn a selection within the namespace into one of whole keys."""
+        """Rewrites the prefix or range in `options` from the keys of the view to full keys."""
         self._check_filter(options)
         if (after := cast("ScanOptions", options).pop("after", None)) is not None:
             options["start"] = start_of(options.get("start"), after)
@@ -697,7 +697,7 @@ class AsyncViewTransaction(Generic[Decoded]):
 
 
 def whole_operation(view: AsyncView[Any], operation: Any) -> Any:
-    """An operation or a comparison with its whole key and its encoded value. The client refuses any other object."""
+    """Returns an operation or comparison with its full key and encoded value. The client refuses any other object."""
     if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
         return replace(operation, key=view.key(operation.key), value=view.codec.encode(operation.value))
     if isinstance(operation, Get | Delete | Increment | Touch | Patch | Compare | CompareNumber | CompareField):

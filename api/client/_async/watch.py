@@ -19,10 +19,10 @@ from .connections import AsyncConnections, AsyncSignal
 
 RETRY_PAUSE_S = 1.0
 PROGRESS_POLL_S = 0.05
-"""A token that advances without a change wakes nobody."""
+"""How often a look-ahead polls, because a token that advances without a change wakes no reader."""
 
 PresentPage: TypeAlias = list[Record] | None
-"""None follows the last one."""
+"""A page of the records that `with_present` reports first, or None after the last page."""
 
 
 class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
@@ -82,11 +82,11 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         return self
 
     def _begin_with(self, read_present: Callable[[], Awaitable[PresentPage]]) -> None:
-        """Returns the records of these pages first. The client calls it after `_started`."""
+        """Makes the watch report the records of these pages first. The client calls it after `_started`."""
         self._present, self._read_present = PresentRecords(self.token), read_present
 
     def _converted(self, convert: Callable[[Change], Change[Any, Any] | None]) -> "AsyncWatch[Any, Any]":
-        """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
+        """Makes the watch return `convert(change)` for each change, and skip those for which that is None."""
         self._convert = convert
         return self
 

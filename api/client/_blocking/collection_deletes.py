@@ -18,14 +18,17 @@ if TYPE_CHECKING:
 Reading: TypeAlias = Callable[[], Iterator[list[Record]]]
 
 DELETE_ROUNDS_MAX = 100
-"""If others change a record between so many reads and deletes, the call is incomplete."""
+"""If other writers change a record between its read and its delete this many times, the call is incomplete."""
 
 PASSES_MAX = 10
-"""The same for the reads of a whole selection, which a record can evade by moving in its index."""
+"""The limit on repeated reads of a whole selection, which a record can evade by moving in its index."""
 
 
 class Deletion:
-    """Removes records on condition of the version that was tested. `is_meant` gets each as found, and as it is now."""
+    """Deletes records whose objects the client must test, each on condition of the version that was tested.
+
+    `is_meant` receives a record as it was found and as it is now, and returns whether to delete it.
+    """
 
     def __init__(
         self, *, client: "Client", is_meant: Callable[[Record, Record], bool], timeout: Duration | None
@@ -39,7 +42,7 @@ class Deletion:
         self._has_left_some = False
 
     def run(self, find: Reading, sweep: Reading | None = None, *, can_move: bool = False) -> int:
-        """Returns the number of deleted records. For an index, `sweep` has at least all that `find` has missed."""
+        """Deletes what `find` returns, and returns the count. For an index, `sweep` must include what `find` missed."""
         try:
             self._delete_all(find)
             if sweep is not None and (can_move or self._has_met_writes):
@@ -57,7 +60,7 @@ class Deletion:
         return Incomplete(Reason.INCOMPLETE, message, {**details, "deleted": str(self._deleted)})
 
     def _delete_missed(self, find: Reading, sweep: Reading) -> None:
-        """Only `find` tells which version of a record is selected, so a sweep just decides whether it runs again.
+        """Repeats `find` while a sweep shows that it may have missed records. Only `find` tells which to delete.
 
         A record that matches throughout is in each sweep, and evades `find` only by a change. So new records, which
         may come for ever, don't prolong the call.

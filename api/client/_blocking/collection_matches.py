@@ -1,5 +1,10 @@
 # Written by `make client` from _async/collection_matches.py: change that module instead.
-"""Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
+"""Reads, counts and deletes the matches of a filter whose objects the client must test (P21).
+
+The nodes select *candidates* by their stored JSON. A candidate is *in doubt* if its stored form does not settle whether
+its object matches. A *walk* lists candidates so that none is missed by moving in an index between two pages.
+See docs/internals/query-execution.md.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
@@ -39,19 +44,19 @@ Count: TypeAlias = Callable[[str], int]
 """Lets the nodes count the records of a call that match a stored filter."""
 
 Counts: TypeAlias = Counter[bytes | None]
-"""By the encoded values of an index."""
+"""Counts of records by their encoded index values."""
 
 COUNT_ROUNDS_MAX = 4
-"""If writes keep the two counts of `counted_by_nodes` apart so often, the client counts."""
+"""How often `counted_by_nodes` repeats its two counts while writes keep them apart. Then the client counts."""
 
 DOUBTS_BYTES_MAX = 16 * KIB
-"""Half of what an aggregation may have."""
+"""The size limit of the filter for records in doubt, which is half that of an aggregation."""
 
 RECORDS_PER_READ_MAX = 128
-"""Their sizes are unknown, so this bounds the memory."""
+"""The number of records that one request of a walk reads. Their sizes are unknown, so this bounds the memory."""
 
 LOADED_CANDIDATES_MAX = 10_000
-"""If the nodes can't test doubts as they add, the client adds up so many itself. More would take too long."""
+"""The most candidates that the client aggregates itself if the nodes can't test for doubts. More take too long."""
 
 PASSING_SPELLINGS = (
     "below feature level 4, this aggregate can misread a record that gets an unusual spelling meanwhile: "
@@ -64,7 +69,7 @@ def record_of(item: Record | Match[Record]) -> Record:
 
 
 def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[], Opened]) -> Opened:
-    """An iterator without the records that fail the test. Its page token may belong to one of the `others`."""
+    """Opens the first of the iterators that accepts its page token, and makes it skip records that fail `wanted`."""
     try:
         results = begin()
     except InvalidRequest as error:
@@ -83,7 +88,7 @@ def pages_of(results: Results[Any]) -> Iterator[list[Record]]:
 
 
 def pages_with_warning(results: Results[Any]) -> Iterator[list[Record]]:
-    """For those that stand in for a walk. No record can evade a single page."""
+    """Yields the pages of a query that replaces a walk. Warns if there are several, as a record may then be missed."""
     for page in pages_of(results):
         if results.next_page_token is not None:
             warn_program(MOVING_RECORDS)
@@ -97,7 +102,7 @@ def walked(
     timeout: Duration | None,
     consistency: Consistency = "linearizable",
 ) -> Iterator[list[Record]]:
-    """Pages of records that none can evade by moving in an index. They may have changed since they matched.
+    """Yields pages of records from a walk. The records may have changed since they matched.
 
     A cluster below feature level 4 has no such walk, and then the pages are those of `otherwise`.
     """
@@ -124,7 +129,7 @@ def check_readings(wanted: ModelFilter, candidates: Callable[[], Results[Any]]) 
 
 
 def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Counts | None:
-    """None if the client must count. A record can come into doubt, or leave it, between any two passes.
+    """Returns the nodes' count, or None if the client must count. Writes can move records into and out of doubt.
 
     A count of all candidates has each record that matches throughout, and one of the certain ones has none that never
     matches. So if one of the second kind reaches one of the first, that number is right, whatever was written.
@@ -150,7 +155,7 @@ def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Cou
 
 
 def counted_in_one_scan(client: "Client", wanted: ModelFilter, prefix: bytes, timeout: Duration | None) -> int | None:
-    """Saves the second pass of `counted_by_nodes`: the scan fails if a candidate is in doubt. Then it returns None."""
+    """Counts with one scan, where `counted_by_nodes` needs two. Returns None if a candidate may be in doubt."""
     sender = sender_of(client)
     if not wanted.doubts or sender.core.routing.feature_level < SCAN_COUNTS_LEVEL:
         return None
@@ -177,7 +182,10 @@ def aggregate_in_nodes(
     fetch: Callable[["NamedAggregation"], "Aggregate"],
     count: Count,
 ) -> "Aggregate | None":
-    """None if the client must add. The nodes test for doubts as they add, or below VALUES_LEVEL before and after."""
+    """Returns the nodes' aggregate, or None if the client must compute it because records may be in doubt.
+
+    The nodes test for doubts as they aggregate. Below VALUES_LEVEL, the client counts doubts before and afterwards.
+    """
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
@@ -219,7 +227,7 @@ def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Ite
 
 
 def request_of(query: Mapping[str, Any]) -> GetByIndexRequest:
-    """For the arguments of `find`."""
+    """Returns the request for the arguments of `find`."""
     options: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
     return wire.options_request(query["name"], query["value"], options)
 
@@ -227,7 +235,7 @@ def request_of(query: Mapping[str, Any]) -> GetByIndexRequest:
 def selected_entries(
     client: "Client", index: ModelIndex, query: Mapping[str, Any]
 ) -> Iterator[list[tuple[bytes, Record]]]:
-    """The index values and the records of a `find`. As for a count by the nodes, a partition is read at one moment."""
+    """Yields the index values and records of a `find`. Each partition is read at one moment, as in a node's count."""
     timeout = query.get("timeout")
     matches = client.find(**query)
     page = matches._next_page()
@@ -249,7 +257,7 @@ def selected_entries(
 
 
 def _walked_page(client: "Client", request: GetByIndexRequest, timeout: Duration | None) -> GetByIndexResponse | None:
-    """None below feature level 4, where a user who may not read all keys is refused."""
+    """Returns a page of a walk, or None below feature level 4, where a user who may not read all keys is refused."""
     try:
         response: GetByIndexResponse = sender_of(client).bulk_read(request, timeout)
     except (AccessDenied, Unsupported):
@@ -270,7 +278,7 @@ def records_of(entries: Iterator[list[tuple[bytes, Record]]]) -> Iterator[list[R
 def count_values(
     client: "Client", index: ModelIndex, query: Mapping[str, Any], wanted: ModelFilter
 ) -> list[ValueCount]:
-    """As `count_by_value`: by the field after those for which the selection has values, or else by the last."""
+    """Counts in the client like `count_by_value`: by the first field without a selected value, or else by the last."""
     given = query["value"] if isinstance(query["value"], tuple) else ()
     leading = sum(not isinstance(each, Between | StartsWith) for each in given)
     counts: dict[bytes | None, int] = {}

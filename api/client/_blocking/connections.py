@@ -67,7 +67,7 @@ HOLDING_LOCKS = (
 LANES_WITH_WINDOW = frozenset(LIMITS_BY_LANE)
 
 REFUSAL_SPACING_S = 0.0002
-"""Between calls that the windows refuse; about what one costs. Higher: refusals come later."""
+"""The pause between calls that the windows refuse, about the cost of one call. Raising it delays refusals."""
 
 SIDE_BY_SIDE_S_MAX = 0.05
 """How long one thread waits for the responses of several calls. A slow one must not delay the retries of the others."""
@@ -92,7 +92,7 @@ class BlockingChannel:
 
 
 class RequestAhead(NamedTuple):
-    """A first attempt of `run_all` or `send_all`."""
+    """A first attempt that `run_all` or `send_all` has sent without waiting for its response."""
 
     send: SendRequest
     sent_at: float
@@ -143,7 +143,7 @@ class BlockingConnections:
 
     @property
     def traffic(self) -> Traffic:
-        """That of this process: the threads whose calls a fork has copied are gone."""
+        """The windows and coalescing state of this process. A fork resets them, because the calls' threads are gone."""
         if self._pid != os.getpid():
             self._notice_fork()
         return self._traffic
@@ -291,7 +291,7 @@ class BlockingConnections:
             FORKS.leave(attempt)
 
     def _run_unary(self, send: SendRequest) -> Event:
-        """Raises grpc.RpcError."""
+        """Sends one unary gRPC request. Raises grpc.RpcError."""
         with self._lock:
             opened = self._pool.opened.get(send.address) or self._pool.open(send.address)
         stub = opened.stubs[type(send.request)]
@@ -318,7 +318,7 @@ class BlockingConnections:
         return ResponseReceived(response)
 
     def _close_channel(self, address: str, opened: BlockingChannel) -> None:
-        """Nothing else ends a blocking call. A future could be cancelled, but gRPC would start a thread for each."""
+        """Ends a blocking call by closing its channel. Futures can be cancelled, but gRPC starts a thread for each."""
         attempt = (threading.get_ident(), ATTEMPT_PATIENCE_S, self._disconnect)
         try:
             FORKS.enter(attempt)
@@ -429,14 +429,14 @@ def interrupts_a_call() -> bool:
 
 
 def may_wait_for_calls(running: Callable[..., object]) -> bool:
-    """False if the other calls may wait for this thread: it has interrupted one, or is within `running` twice."""
+    """Whether this thread may wait for other calls: not if it has interrupted one, or is inside `running` twice."""
     codes = [frame.f_code for frame, _ in traceback.walk_stack(inspect.currentframe())]
     is_nested = codes.count(running.__code__) > 1 or any(each.co_qualname.startswith(HOLDING_LOCKS) for each in codes)
     return not is_nested and not sys.is_finalizing()
 
 
 def pause_before_refusal(traffic: Traffic, left_s: float) -> None:
-    """Threads leave one by one, and the more slowly, the longer each waits for the interpreter.
+    """Lets refused threads leave one by one, and more slowly the longer each waits for the interpreter.
 
     Those of a pool make their next calls at once. Hundreds of them would keep it from the threads with an answer.
     """
@@ -476,15 +476,14 @@ class BlockingSignal:
         self.sleep(min(seconds, SIGNAL_DELAY_S_MAX))
 
     def sleep(self, seconds: float) -> bool:
-        """Returns whether it is set. May return early."""
+        """Sleeps until the signal is set, and returns whether it is. May return early."""
         if is_set := self._unset.acquire(timeout=min(seconds, WAIT_S_MAX)):
             self.set()
         return is_set
 
 
 class UnsentRequests:
-    """The requests of a stream, until None. The queues of the standard library are either not reentrant, or block all
-    greenlets."""
+    """A queue of a stream's requests, ended by None. The standard queues are not reentrant, or block all greenlets."""
 
     def __init__(self) -> None:
         self._requests: deque[WatchRequest | None] = deque()
@@ -506,7 +505,7 @@ class UnsentRequests:
 
 
 class BlockingRepeater:
-    """Runs `step` in a thread, again and again. It returns the pause before the next time, or None to end.
+    """Runs `step` repeatedly in a thread. Each step returns the pause before the next one, or None to end.
 
     Raises RuntimeError if no thread can be started.
     """
@@ -529,7 +528,7 @@ class BlockingRepeater:
             time.sleep(WAIT_S_MAX)
 
     def stop(self) -> None:
-        """No further step begins. Waits for the running one, if that is safe. Raises RuntimeError in a fork."""
+        """Stops repeating, and waits for a running step if that is safe. Raises RuntimeError in a forked process."""
         check_same_process(self._pid)
         self._stopped.set()
         if not (self._thread is threading.current_thread() or sys.is_finalizing() or interrupts_a_call()):
@@ -537,5 +536,5 @@ class BlockingRepeater:
 
 
 def run_to_end(step: Callable[[], Result], _patience_s: float) -> Result:
-    """Nothing cancels a thread."""
+    """Runs `step` directly, because nothing cancels a thread."""
     return step()

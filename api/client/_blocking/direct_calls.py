@@ -19,8 +19,8 @@ from .._transport.direct_socket import DirectSocket, connection_lost, is_of_the_
 from .watchdog import Watchdog
 
 SIGNAL_DELAY_S_MAX = 0.5
-"""A signal that one of gRPC's threads receives, or that comes just before a wait, does not end the main thread's wait.
-Its handler runs only after it."""
+"""The longest single wait. A signal that a gRPC thread receives, or that comes just before a wait, does not end the
+main thread's wait, so its handler runs only afterwards."""
 
 
 class RequestInFlight(Struct, kw_only=True, eq=False):
@@ -57,7 +57,7 @@ class RequestInFlight(Struct, kw_only=True, eq=False):
                 taken.close()
 
     def _receive(self, taken: DirectSocket) -> tuple[Event, bool]:
-        """The event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
+        """Returns the event, and whether the connection can serve another call. Raises OSError and InvalidFrame."""
         send, config = self.send, self.config
         now = began_at = now_s()
         sent_at = received_at = checked_at = self.deadline - send.timeout_s

@@ -1,6 +1,8 @@
 # Written by `make client` from _async/flow.py: change that module instead.
-"""Lets a call join others (docs/internals/query-execution.md),
-and wait for its place in a window (docs/internals/network.md).
+"""Flow control for calls: coalesces concurrent lookups, and limits how many calls run at once.
+
+A *party* is a group of lookups that share one request (docs/internals/query-execution.md). A *window* is the adaptive
+concurrency limit of one *lane*, or kind of call (docs/internals/network.md).
 
 No wait lasts longer than a share of the call's timeout, so a call that hangs, or is interrupted, can only delay others.
 """
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def run_in_flow(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
-    """Carries out a call that has a `lane`. Raises Overloaded if it is not sent, and else as `run`."""
+    """Runs a call that has a `lane`. Raises Overloaded if the call is not sent, and otherwise what `run` raises."""
     page = cast("PageCall[Result]", call)
     if call.may_be_coalesced and (member := page.as_member(traffic.shapes)) is not None:
         shape = traffic.shapes.get(member.shape)

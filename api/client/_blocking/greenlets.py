@@ -17,7 +17,7 @@ THREADS_FOR_OTHERS = 10
 
 
 def is_patched_by_gevent() -> bool:
-    """gunicorn patches a worker after the program was imported, so ask when a channel is opened."""
+    """Whether gevent has patched threading. Ask when a channel is opened: gunicorn patches after the imports."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
 
@@ -30,7 +30,7 @@ def check_streams_work() -> None:
 
 
 def prepare_for_channel(channels: int) -> None:
-    """Call it before a channel is opened. gRPC waits in a thread of gevent's pool for each channel with calls."""
+    """Grows gevent's thread pool before a channel is opened. gRPC takes one thread for each channel with calls."""
     threads = sys.modules["gevent"].get_hub().threadpool
     threads.maxsize = max(threads.maxsize, THREADS_FOR_OTHERS + channels)
     _turn_on_support()

@@ -13,7 +13,7 @@ from ..results import (
 )
 from .diagnostics import Diagnostics
 
-Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (programs see the name)
+Item = TypeVar("Item", covariant=True)  # noqa: PLC0105 (the name is public)
 
 
 class Results(Iterator[Item]):
@@ -26,7 +26,7 @@ class Results(Iterator[Item]):
         self._convert: Callable[[Any], Item] | None = None
         self._has_results = False
         self._ahead: list[Item] = []
-        """The first result, if `exists` has read it and the program has not."""
+        """The first result, if `exists` has read it and the application has not."""
         self._token_of_ahead: str | None = None
         self._diagnostics: Diagnostics | None = None
 
@@ -92,15 +92,12 @@ class Results(Iterator[Item]):
         return self._pages.token_of_previous()
 
     def _converted(self, convert: Callable[[Any], Any]) -> "Results[Any]":
-        """From now on returns what `convert` makes of each result. Views use it.
-
-        A result of which it makes None is left out.
-        """
+        """Makes the iterator return `convert(result)` for each result, and skip those for which that is None."""
         self._convert = convert
         return self
 
     def _before_each_page(self, check: Callable[[], None]) -> None:
-        """From now on calls `check` before it fetches a page. Collections use it."""
+        """Makes the iterator call `check` before it fetches a page."""
         fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
@@ -110,7 +107,7 @@ class Results(Iterator[Item]):
         self._fetch = checked_page
 
     def _after_each_page(self, check: Callable[[list[Any]], None]) -> None:
-        """From now on calls `check` with each page that it has fetched. Collections use it."""
+        """Makes the iterator call `check` with each page that it has fetched."""
         fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
@@ -121,7 +118,7 @@ class Results(Iterator[Item]):
         self._fetch = checked_page
 
     def _after_empty_page(self, check: Callable[[], None]) -> None:
-        """From now on calls `check` after each page without results. Collections use it."""
+        """Makes the iterator call `check` after each page without results."""
 
         def check_if_empty(page: list[Any]) -> None:
             if not page:
@@ -183,7 +180,7 @@ class Matches(Results[Match[Found]]):
         return self._pages.is_compound
 
     def _within(self, prefix: bytes, page_token: str | None, convert: Callable[[Any], Any]) -> "Matches[Any]":
-        """Restricts a new query to the keys of a view, which also its tokens then belong to."""
+        """Restricts an unread query to the keys of a view. Its page tokens then belong to that view."""
         self._pages.begin(page_token, prefix)
         self._convert = convert
         return self

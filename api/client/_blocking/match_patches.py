@@ -25,21 +25,20 @@ if TYPE_CHECKING:
     from .client import Client
 
 FOR_THE_MODEL = ("", Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE)
-"""A record that the cluster has not tried to patch, or has refused for these reasons, may fit once it is loaded."""
+"""The reasons for which the client patches a record through its model. Empty means that the nodes have not tried."""
 
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.QUOTA_EXCEEDED)
 
 RECORDS_PER_ROUND_MAX = 32
 ROUNDS_MAX = 100
-"""A record that others change between so many reads and writes is left as it is."""
+"""If other writers change a record between its read and its write this many times, it is left as it is."""
 
 Refusals = list[tuple[bytes, Exception]]
 
 
 class MatchPatches:
-    """One call of `patch_matches`. A collection gives `by_model`, which makes the new value of a record.
-
-    That is None for a record that does not match.
+    """One call of `patch_matches`. A collection passes `by_model`, which returns a record's new value, or None if
+    the record does not match.
     """
 
     def __init__(
@@ -78,7 +77,7 @@ class MatchPatches:
             request.page_token = page.next_page_token
 
     def _finish(self, page: PatchMatchesResponse) -> tuple[int, Refusals]:
-        """The number of patched records of a page, and the keys of the refused ones with their errors."""
+        """Patches what the nodes have left of a page. Returns the number patched, and the refused keys with errors."""
         refusals: Refusals = []
         loadable = []
         for left in page.left:
@@ -92,7 +91,7 @@ class MatchPatches:
         return patched, refusals
 
     def _patch_loaded(self, page_id: bytes, records: Sequence[LeftRecord], refusals: Refusals) -> int:
-        """Reads, patches and writes records until nobody has come between. Returns how many are patched.
+        """Reads, patches and writes records until no other write intervenes. Returns how many are patched.
 
         The write of a key in a round has the same request id whenever the page is repeated, and a round follows only
         one that has certainly not patched the record. So none is patched twice.
@@ -127,7 +126,7 @@ class MatchPatches:
         return patched
 
     def _write_for(self, record: Record | None, request_id: bytes, anchor: int) -> Set | ModelMismatch | None:
-        """None if the record no longer matches."""
+        """Returns the conditional write for a record, the model's error, or None if the record no longer matches."""
         assert self._by_model is not None
         if record is None:
             return None
@@ -182,7 +181,7 @@ def write_id(page_id: bytes, key: bytes, round_: int) -> bytes:
 def patch_matches(
     client: "Client", filter: Filter, merge: Fields | None, options: PatchMatchesOptions, key_prefix: bytes
 ) -> int:
-    """Reports keys without `key_prefix`, which is that of a view."""
+    """Patches the stored records that match `filter`. Reports keys without `key_prefix`, the prefix of a view."""
     request = request_without_edits(filter, options, key_prefix)
     edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
     patch = Patch(b"", merge, **edits)

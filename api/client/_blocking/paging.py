@@ -79,7 +79,7 @@ def all_pages(sender: Sender, request: Any, timeout: Duration | None) -> Iterato
 
 
 def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> Iterator[Any]:
-    """The pages of a count in an index."""
+    """Yields the pages of a count in an index."""
     for page in all_pages(sender, request, timeout):
         if page.next_page_token and not request.page_token:
             warn_of_moving_records(sender)
@@ -87,7 +87,7 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
 
 
 def warn_of_moving_records(sender: Sender) -> None:
-    """For a count of several pages."""
+    """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
         warn_program(MOVING_RECORDS)
 
@@ -121,13 +121,13 @@ def delete_pages(sender: Sender, request: Any, timeout_s: float) -> int:
 
 
 def names_with_entries(sender: Sender) -> list[str]:
-    """Those of `index_sizes`, without its warning about the numbers."""
+    """Returns the names that `index_sizes` would return, without its warning about the numbers."""
     pages = all_pages(sender, ListIndexesRequest(), None)
     return sorted({index.name for page in pages for index in page.indexes})
 
 
 def index_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`.
+    """Lists the indexes without calling `list_indexes`, which a subclass written for 0.2.0 may have overridden.
 
     With a `name`, other indexes may be left out.
     """

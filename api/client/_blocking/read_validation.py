@@ -26,7 +26,11 @@ class Reader(Protocol):
 
 
 def validate_reads(client: Reader, reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Returns None if the reads are consistent. Otherwise returns a snapshot for the next run, which may be empty."""
+    """Checks that a function has read a consistent snapshot, usually without a log entry. Returns None if it has.
+
+    Otherwise it returns a snapshot for the next run, which may be empty. See "Read-only transactions" in
+    docs/internals/transactions.md.
+    """
     if reads.is_of_one_instant:
         return None
     # If all keys need a transaction anyway, an atomic read validates them and also provides the next snapshot.
@@ -74,7 +78,7 @@ def hold_together(client: Reader, reads: ReadSet, keys: Sequence[bytes], timeout
 
 
 def are_unchanged(client: Reader, reads: ReadSet, keys: Sequence[bytes], timeout: Duration | None) -> bool:
-    """Reads the keys again, each at a moment of its own."""
+    """Whether the keys are unchanged. It reads them again, each at its own moment."""
     if not keys:
         return True
     records = client.get_many(keys, timeout=timeout)

@@ -1,5 +1,5 @@
 # Written by `make client` from _async/run.py: change that module instead.
-"""How the parts of a client send their calls: once, or until nobody else writes in between."""
+"""The ways in which the parts of a client run their calls: once, or until no other write intervenes."""
 
 import time
 from collections.abc import Callable

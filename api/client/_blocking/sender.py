@@ -38,7 +38,7 @@ SUSPENDED = (
 
 
 class Sender:
-    """`core` creates calls, and `run` carries them out over the `connections`."""
+    """The I/O shell of a client: `core` creates calls, and `run` carries them out over the `connections`."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Sender:
 
     @cached_property
     def recent_indexes(self) -> RecentIndexes:
-        """Collections share them, because a program may make one for each call."""
+        """The cached index listing. Collections share it, because an application may create one for each call."""
         return RecentIndexes()
 
     @property
@@ -100,7 +100,7 @@ class Sender:
                 self.lease.release()
 
     def redirected(self, target: Target | None) -> "Sender":
-        """The sender to use for a test cluster, or the original one for None. That one refuses calls in between."""
+        """Returns the sender for a test cluster, or for None the original, which refuses calls in the meantime."""
         if self._is_closed or target == self._target:
             return self
         original = self._original or self
@@ -131,7 +131,7 @@ class Sender:
     def batch(
         self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None
     ) -> list[OperationResult]:
-        """Checks all operations before it sends the first."""
+        """Runs a batch, in chunks if it is long. It checks all operations before it sends the first."""
         whole = self.core.batch(operations, request_id, timeout)
         outside = note_batch(self.core.routing, whole.operations)
         if whole.surely_fits:
@@ -188,7 +188,7 @@ class Sender:
             effect = connections.handle(call, event)
 
     def runnable(self, message: str) -> str:
-        """For a local directory, adds `--local` to the commands that a node's message suggests."""
+        """Adds `--local` to the commands that a node's message suggests, if the client uses a local directory."""
         return message if self.lease is None else self.lease.runnable(message)
 
     def _pause(self, seconds: float) -> None:

@@ -42,7 +42,7 @@ class Transaction:
             warnings.warn(message, RingholdWarning, stacklevel=2)
 
     def _checked_by(self, check: Callable[[list[Operation], Duration | None], float]) -> Self:
-        """`check` gets the operations before a commit, may warn, and returns the seconds that it took."""
+        """Sets a `check` that receives the operations before a commit, may warn, and returns the seconds it took."""
         self._check = check
         return self
 

@@ -262,7 +262,7 @@ class TransactionScope(Generic[Decoded, Key]):
         return [self._reads.record(key) for key in self._fetch(keys)]
 
     def _fetch(self, keys: Iterable[AnyKey]) -> list[bytes]:
-        """Reads those that the run does not know yet. Returns the whole keys of all."""
+        """Reads the keys that the run does not know yet. Returns all keys with their prefixes."""
         client, reads, whole_keys = self._space.client, self._reads, [self._space.key(key) for key in keys]
         if len(missing := reads.missing(whole_keys)) == 1:
             reads.add(missing[0], client.get(missing[0], default=None, timeout=self._timeout))
@@ -344,7 +344,7 @@ def check_has_run(result: object) -> None:
 
 
 def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Returns None if the comparisons held. Otherwise it returns the present records, or none."""
+    """Commits a run. Returns None on success, and otherwise a snapshot for the next run, which may be empty."""
     if not reads.writes:
         return validate(client, reads, timeout)
     for check in reads.before_commit:

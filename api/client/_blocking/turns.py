@@ -22,16 +22,16 @@ from .connections import BlockingSignal
 RunCall: TypeAlias = Callable[[Call[Any]], Any]
 
 TICKET_WAIT_SHARE = 0.9
-"""Of the timeout. The rest is for runs without a turn, so that a rival that keeps its turn fails no transaction."""
+"""The fraction of the timeout spent waiting for turns. The rest is for runs without one, in case a rival keeps its."""
 
 LOSSES_IN_TURN_MAX = 3
-"""Then a transaction gives up its turn. It loses to writers that take none, and would hold up those behind it."""
+"""The conflicts after which a transaction gives up its turn. It loses to writers without turns, and delays others."""
 
 
 class Turn:
-    """The places of one transaction: in the queue of its client until `deadline`, and in those of the cluster.
+    """The places of one transaction: in its client's queue until `deadline`, and in the queues of the cluster.
 
-    It takes the first only in its first run, and before the others, so the two kinds of waits form no circle.
+    It queues in the client only in its first run, and before it takes a ticket, so the two waits cannot deadlock.
     """
 
     def __init__(

@@ -23,17 +23,24 @@ if TYPE_CHECKING:
     from .client import Client
 
 KEY_SUFFIX = b"\x00waiters"
-"""A suffix keeps the key within the rights for the lock."""
+"""The suffix of the queue's key. Unlike a prefix, it keeps that key within the permissions for the lock."""
 
 QUEUE_TTL_S = 5.0
-"""Raising it: a failed waiter delays the others for longer. Lowering it: a slow first waiter may lose one turn."""
+"""The queue's TTL. If raised, a failed waiter delays others longer. If lowered, a slow first one may lose a turn."""
 
 RENEWAL_INTERVAL_S = QUEUE_TTL_S / 4
 NUMBER_DIGITS = 16
 
 
 class Waiter:
-    """One acquisition in the queue. Its ticket is a number, above those before it, and a random id."""
+    """One acquisition in the queue of a lock. Its ticket is a number, above those before it, and a random ID.
+
+    The queue is one record next to the lock, with the tickets in order. It only decides who tries next: the lock's own
+    record provides the exclusion, also against clients of earlier releases, which know no queue.
+
+    Only the first waiter renews the queue. If it fails, the whole queue expires, and the remaining waiters enter their
+    tickets again in the same order. So any number of failed waiters delay the lock by one TTL of the queue.
+    """
 
     def __init__(self, client: "Client", lock_key: bytes) -> None:
         self._client = client
@@ -75,14 +82,14 @@ class Waiter:
         return [each for each in tickets if each != self._ticket]
 
     def _wait_behind_others(self, deadline: float) -> None:
-        """Here and below the watch begins before the read, so it misses no change."""
+        """Waits until this waiter is first or not in the queue. It watches before it reads, to miss no change."""
         with self._client.watch(self._key) as watch:
             queue = self._client.get(self._key, default=None)
             while self._ticket in tickets_in(queue)[1:] and (change := watch.poll(deadline - now_s())):
                 queue = change.record
 
     def _wait_for_release(self, deadline: float) -> bool:
-        """Returns False at the deadline, and if a waiter with an earlier ticket has entered it again."""
+        """Waits for the lock to be free. Returns False at the deadline, or if an earlier ticket has entered again."""
         with self._client.watch(self._lock_key) as watch:
             while self._client.exists(self._lock_key):
                 if now_s() >= deadline or not self._enter(deadline):
@@ -93,7 +100,7 @@ class Waiter:
     def _change(
         self, changed: Callable[[list[bytes]], list[bytes]], deadline: float, timeout_s: float | None
     ) -> list[bytes]:
-        """Returns the new tickets; none if others have been faster until the deadline."""
+        """Updates the queue and returns its new tickets, or none if other writers have won until the deadline."""
         pauses = conflict_pauses()
         while True:
             queue = self._client.get(self._key, default=None, timeout=timeout_s)
@@ -106,7 +113,7 @@ class Waiter:
             time.sleep(next(pauses))
 
     def _store(self, queue: Record | None, tickets: list[bytes], timeout_s: float | None) -> None:
-        """Raises ConditionNotMet if the queue has changed. The first waiter renews it, also when it leaves."""
+        """Writes the queue, or raises ConditionNotMet if it has changed. The first waiter renews it, even to leave."""
         before, value = tickets_in(queue), b" ".join(tickets)
         left_s = (queue and queue.ttl_s) or QUEUE_TTL_S
         is_first = [self._ticket] in (before[:1], tickets[:1])

@@ -42,7 +42,7 @@ class ProbeHost(Protocol):
 
 @dataclass(slots=True)
 class NodeWatch:
-    """What is known of one node. `pinged_at` is the time of the first ping since its last answer."""
+    """The liveness state of one node. `pinged_at` is the time of the first ping since its last answer."""
 
     heard_at: float = -inf
     pinged_at: float = inf
@@ -52,7 +52,10 @@ class NodeWatch:
 
 
 class Watchdog:
-    """`host` is a weak reference, because a cycle would keep the connections of a dropped client open."""
+    """Abandons attempts whose node is silent, or is cut off from a leader that other nodes reach.
+
+    `host` is a weak reference, because a cycle would keep the connections of a dropped client open.
+    """
 
     def __init__(self, *, host: Callable[[], ProbeHost | None], routing: Routing, now: Callable[[], float]) -> None:
         self._host = host
@@ -130,7 +133,10 @@ class Watchdog:
         node.next_ping_at = self._now()
 
     def _check_leaders(self, host: ProbeHost, send: SendRequest, node: NodeWatch) -> None:
-        """If no node has a leader, the attempt goes on: only its node can tell that a write was not applied."""
+        """Notes if the node lacks a leader that another node reaches.
+
+        If no node has a leader, the attempt goes on: only its node can tell that a write was not applied.
+        """
         own = topology_of(host, send.address, send.metadata)
         if own is None or not (leaderless := leaderless_partitions(own)):
             node.next_leader_check_at = self._now() + LEADER_CHECK_S

@@ -1,4 +1,7 @@
-"""Divides a filter of a collection between the nodes and the client (P21). See docs/internals/query-execution.md.
+"""Divides a collection's filter between the nodes and the client (P21). See docs/internals/query-execution.md.
+
+The nodes see stored JSON, and the client sees objects. A *doubt* is a filter for the records whose stored form does not
+settle whether their object matches. To *widen* a condition is to make it select those too, for the client to test.
 
 Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 """
@@ -60,7 +63,7 @@ from .model_stored_forms import Form
 from .models import ModelMismatch
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
-"""pydantic passes the last three on from a validator."""
+"""The errors of loading an object. pydantic passes the last three on from a validator."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,9 +109,9 @@ class Part:
     as_shown: Test | None = None
     """The other reading, where `test` takes an unclear operand for a stored form."""
     indexed: Written | None = None
-    """Of a single condition: what `sent` has without any widening."""
+    """What `sent` would be without any widening. Only the part of a single condition has it."""
     counts_exactly: bool = False
-    """Each record that matches `sent` either passes the `test` or does not load, so a count needs no recheck."""
+    """Whether each record that matches `sent` passes the `test` or does not load, so that a count needs no recheck."""
 
 
 def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
@@ -194,7 +197,7 @@ class ModelFilter:
         )
 
     def _of_condition(self, name: str, condition: Any, scope: IndexScope) -> Part:
-        """Each negation lies within such a part, so to widen the part can only widen the whole filter."""
+        """Translates the condition on one field. It contains any negation, so widening it widens the whole filter."""
         tests = ObjectTests(self._model)
         test = tests.of_filter({name: condition})
         for field, _ in tests.uses:
@@ -231,7 +234,7 @@ class ModelFilter:
         return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
 
     def _of_indexed(self, given: Mapping[str, Any], scope: IndexScope) -> Written:
-        """Only the conditions that need no widening."""
+        """Translates only the conditions that need no widening."""
         met, inner = scope.entered(given)
         parts: list[Written] = []
         for name, condition in given.items():
@@ -248,17 +251,17 @@ class ModelFilter:
 
     @property
     def checks_objects(self) -> bool:
-        """If not, `holds_for` is true for every object, and never warns."""
+        """Whether `holds_for` can reject an object or warn."""
         return not self.is_plain or bool(self.unclear or stored_computed(self._model))
 
     def may_keep(self, record: Record) -> bool:
-        """`may_match` for a record that the nodes have selected by `sent`. An exact lookup need not load it."""
+        """Applies `may_match` to a record that the nodes have selected by `sent`. An exact lookup need not load it."""
         return self._is_exact_lookup or self.may_match(record)
 
     def divided(self) -> tuple[str, str | None] | None:
-        """A filter for the records that certainly match, and one for those in doubt, if there can be any.
+        """Returns a filter for the records that certainly match, and one for those in doubt, if there can be any.
 
-        None if all are in doubt.
+        Returns None if all are in doubt.
         """
         if (doubts := self.doubts) is None:
             return None
@@ -269,7 +272,7 @@ class ModelFilter:
         return (CheckedFilter(text_of(certain)), CheckedFilter(text_of(doubtful))) if fits else None
 
     def among(self, filters: Sequence[Written]) -> str | None:
-        """`sent` for the records that also match one of these. None if that is beyond the limits."""
+        """Returns `sent` restricted to the records that match one of `filters`, or None if that exceeds the limits."""
         written = all_of([self.written, {"$or": list(filters)}])
         return text_of(written) if self._is_within_limits(written) else None
 
@@ -291,7 +294,7 @@ class ModelFilter:
         self.doubts = None
 
     def _is_within_limits(self, written: Written) -> bool:
-        """Below feature level 4 the limits are lower, and what the client adds must not exceed them."""
+        """Whether the nodes accept a filter. What the client adds must fit the lower limits before feature level 4."""
         try:
             is_long = parse_filter(text_of(all_of([written, self._further]))).is_long
         except InvalidRequest:
@@ -299,7 +302,7 @@ class ModelFilter:
         return not is_long or written == self._unwidened or self._as_written.is_long
 
     def holds_for(self, value: Any, record: Record) -> bool:
-        """For the object of a record that the nodes have selected."""
+        """Whether the object of a record that the nodes have selected passes the client's tests."""
         try:
             if warn_if_outdated(self._model, record.value) and not self._outdated_test(record.value, value):
                 return False
@@ -308,7 +311,7 @@ class ModelFilter:
             raise ModelMismatch(f"in the record {format_key(record.key)}, {error}", error.field, record.key) from None
 
     def matches(self, record: Record) -> bool:
-        """A record that does not load has no object, so it is judged as it is stored, if that is possible."""
+        """Whether a record matches. If it does not load, it is judged by its stored form where that is possible."""
         if self.is_plain:
             return self._as_written.matches(record.value)
         try:
@@ -322,14 +325,14 @@ class ModelFilter:
         return self.holds_for(value, record)
 
     def may_match(self, record: Record) -> bool:
-        """Also true for a record whose test raises, so that an iterator raises when it has come to that record."""
+        """Whether a record matches or its test raises, so that an iterator raises only when it reaches that record."""
         try:
             return self.matches(record)
         except LOAD_ERRORS:
             return True
 
     def check_for_changes(self) -> None:
-        """A warning comes too late if a fragment, taken for the stored form, deletes every record."""
+        """Makes an ambiguous operand raise if its two readings differ. For a write, a warning would come too late."""
         if self.unclear:
             self._test = partial(all_hold, [self._has_one_reading, self._test])
             self.doubts = None
@@ -341,7 +344,7 @@ class ModelFilter:
         return True
 
     def as_in_0_3(self) -> "ModelFilter | None":
-        """The same test, of the records that version 0.3.0 has selected. None if that gains nothing."""
+        """Returns this filter with the candidates that version 0.3.0 selected, or None if that gains nothing."""
         if self._given is None or (text := earlier_filter(self._model, self._given)) is None:
             return None
         earlier = copy(self)
@@ -358,11 +361,11 @@ class ModelFilter:
         return earlier
 
     def options(self) -> dict[str, Any]:
-        """For a method of the client. That of a subclass written for 0.2.0 takes no filter."""
+        """Returns the filter as a keyword argument, or none without a filter: a subclass for 0.2.0 would refuse it."""
         return {} if self.sent is None else {"filter": self.sent}
 
     def earlier_options(self) -> dict[str, Any]:
-        """What version 0.3.0 has sent, to which its page tokens belong."""
+        """Returns the `options` that version 0.3.0 sent, to which its page tokens belong."""
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
 
 
@@ -386,7 +389,7 @@ def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescripto
 
 
 def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:
-    """It writes the whole object, because a serializer may need other fields, or make a text of a list."""
+    """Returns a test of the serialized object: a serializer may need other fields, or turn a list into a string."""
     stored = parse_filter(text_of(written))
     doubtful = [(field, meant) for field, meant in operands if getattr(meant, "form", None) is not Form.STORED]
     texts = [(field, text) for field, meant in doubtful if isinstance(text := getattr(meant, "written", meant), str)]
@@ -418,7 +421,7 @@ def is_in_doubt(doubts: list[Written] | None, stored: bytes) -> bool:
 
 
 def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None:
-    """A program may mean the records that lack a field, and not those with None."""
+    """Warns that `$exists` treats None as missing, because an application may mean only records without the field."""
     if not fields:
         return
     operators = condition if has_operators(condition) else {}
@@ -431,7 +434,7 @@ def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None
 
 
 def warn_of_case(model: type, path: str, condition: Any) -> None:
-    """`find` ignores the case there, and a unique index does, so a program expects the same of a filter."""
+    """Warns of a case-sensitive condition on a field whose indexes ignore case, as `find` and uniqueness then do."""
     indexed = {without_sign(field) for each in getattr(model, "__indexes__", ()) for field in each.fields}
     if path + CASELESS not in indexed or path in indexed:
         return
@@ -449,7 +452,7 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
 
 
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
-    """Of the indexes whose first field is `narrowed`."""
+    """Yields the fields and filters of each index whose first field is `narrowed`."""
     for declared in getattr(model, "__indexes__", ()):
         if without_sign(declared.fields[0]).removesuffix(CASELESS) in narrowed:
             fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
@@ -508,7 +511,7 @@ class PlannedSelection:
             self._narrow_by_not_none(indexes)
 
     def _narrow_by_not_none(self, indexes: Sequence[IndexedPaths]) -> None:
-        """It reads a whole index, so it is only for a filter that no other index serves."""
+        """Lets an index serve `$ne: None`. That reads the whole index, so it is done only if no other index serves."""
         paths = set(paths_without_none(self._given))
         if not paths or {each.fields[0] for each in indexes}.intersection(narrowed_paths(self._given)):
             return
@@ -525,7 +528,7 @@ class PlannedSelection:
         )
 
     def as_in_0_3(self) -> list["PlannedSelection"]:
-        """The last resort, if there is one: a program of that version has only the indexes that served it there."""
+        """Returns the selection of version 0.3.0, if it differs: applications from then may have only its indexes."""
         if (wanted := self.filter.as_in_0_3()) is None:
             return []
         earlier = copy(self)
@@ -549,15 +552,15 @@ class PlannedSelection:
         return {"filter": text, "prefix": self.prefix, "order_by": self.order.stored}
 
     def with_order(self, text: str) -> str:
-        """A stored filter with the condition by which the index of the order serves."""
+        """Adds to a stored filter the condition that lets the index of the order serve it."""
         return text_of(all_of([dict(decoded_filter(text)), self.order.condition])) if self.order.condition else text
 
     def criteria_with_scan(self) -> dict[str, Any]:
-        """For a page token from a call with `allow_scan`, or from version 0.4.0."""
+        """Returns the `criteria` for a page token from a call with `allow_scan`, or from version 0.4.0."""
         return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by).criteria()
 
     def earlier_criteria(self) -> dict[str, Any]:
-        """Those of version 0.3.0, to which its page tokens belong."""
+        """Returns the `criteria` of version 0.3.0, to which its page tokens belong."""
         text = earlier_filter(self._model, self._given, self.order.condition_in_0_3)
         return self.criteria() | {"order_by": self.order.unconverted} | ({"filter": text} if text else {})
 
@@ -578,14 +581,14 @@ class PlannedSelection:
         return f"{reason}." if has_index else f"{reason}. {self.advice()}"
 
     def _advice_for_none(self, path: str) -> str:
-        """`$ne: None` helps only where `_narrow_by_not_none` applies."""
+        """Says how to exclude records without a value. `$ne: None` helps only where `_narrow_by_not_none` applies."""
         is_narrowed = self.prefix != self._keys.indexed_prefix or any(narrowed_paths(self._given))
         if self._may_scan or is_narrowed or not condition_for_not_none(self._model, path):
             return f"give {path} a value or a range in the filter"
         return f'the filter needs {{{json.dumps(path)}: {{"$ne": None}}}}'
 
     def advice(self, *, needs_order: bool = True) -> str:
-        """What to do in the terms of the model if no index serves."""
+        """Returns what to do, in the terms of the model, if no index serves."""
         model = self._model
         if self.filter.unsent:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
@@ -607,7 +610,7 @@ class PlannedSelection:
 
 
 def selected_values(given: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
-    """The paths that a filter requires to have some values, with these. `CollectionKeys.hash_tag` takes them."""
+    """Yields each path that a filter restricts to certain values, with those values, for `CollectionKeys.hash_tag`."""
     for name, condition in given.items():
         if name == "$and":
             for part in condition:
