@@ -12,10 +12,8 @@ from support.releases import FORMAT_2
 
 from ringhold import AsyncClient, Client
 from ringhold.api.client._async import recipes as async_recipes
-from ringhold.api.client._async import waiter as async_waiter
-from ringhold.api.client._async.waiter import KEY_SUFFIX
+from ringhold.api.client._async.recipes import QUEUE_KEY_SUFFIX
 from ringhold.api.client._blocking import recipes as blocking_recipes
-from ringhold.api.client._blocking import waiter as blocking_waiter
 
 pytestmark = pytest.mark.long
 
@@ -29,7 +27,6 @@ def _lasting_queues(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (async_recipes, blocking_recipes):
         monkeypatch.setattr(module, "CLEANUP_S_MAX", 60)
         monkeypatch.setattr(module, "PATIENCE_S", 60)
-    for module in (async_waiter, blocking_waiter):
         monkeypatch.setattr(module, "QUEUE_TTL_S", TTL_S)
 
 
@@ -47,7 +44,7 @@ async def async_client(shared_one: NodeProcess) -> AsyncIterator[AsyncClient]:
 
 def wait_for_waiters(client: Client, name: bytes, count: int) -> None:
     def waiters() -> int:
-        queue = client.get(name + KEY_SUFFIX, default=None)
+        queue = client.get(name + QUEUE_KEY_SUFFIX, default=None)
         return len(queue.value.split()) if queue else 0
 
     wait_until(lambda: waiters() == count, f"{count} are waiting", 60)
@@ -74,14 +71,14 @@ def test_waiters_get_the_lock_in_their_order(client: Client) -> None:
 
 def test_failed_waiters_lose_their_place(client: Client) -> None:
     """Those behind them do not renew the queue, and enter it again when it has expired."""
-    client.set(b"failed" + KEY_SUFFIX, b"%016d-a %016d-b" % (0, 1), ttl=TTL_S / 2)
+    client.set(b"failed" + QUEUE_KEY_SUFFIX, b"%016d-a %016d-b" % (0, 1), ttl=TTL_S / 2)
     lock = client.lock("failed", ttl=TTL_S)
     assert not lock.acquire(wait=0)
     with ThreadPoolExecutor(1) as threads:
         acquired = threads.submit(lock.acquire)
         wait_for_waiters(client, b"failed", 3)
-        left_s = client.get(b"failed" + KEY_SUFFIX).ttl_s
-        client.touch(b"failed" + KEY_SUFFIX, 0.001)
+        left_s = client.get(b"failed" + QUEUE_KEY_SUFFIX).ttl_s
+        client.touch(b"failed" + QUEUE_KEY_SUFFIX, 0.001)
         assert acquired.result()
     assert lock.release()
     assert left_s is not None

@@ -23,6 +23,7 @@ from ..._internal.arguments import (
     to_ttl_ms,
     wrong_type,
 )
+from ..._internal.deprecated import PAGING, add_keywords, add_method, add_methods
 from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
@@ -48,7 +49,7 @@ from .._models.clock_gaps import warn_of_bound, warn_of_skipped
 from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._models.model_computed import indexes_with_computed
 from .._models.model_descriptors import descriptor_at
-from .._models.model_indexes import ModelIndex, ModelSelection
+from .._models.model_indexes import ModelIndex, ModelSelection, RecordPage
 from .._models.model_keys import bound_text, warn_of_text_order
 from .._models.model_loading import load_model
 from .._models.model_migrations import Migration, MigrationFunction, MigrationProgress
@@ -102,9 +103,9 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
-from .collection_deletes import AsyncDeletion
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
+    AsyncDeletion,
     Counts,
     aggregate_in_nodes,
     check_readings,
@@ -120,7 +121,6 @@ from .collection_matches import (
     walked,
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
-from .deprecated import add_to_collection
 from .diagnostics import AsyncDiagnostics
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
@@ -1133,4 +1133,17 @@ def check_version(key: bytes, record: Record | None, if_version: int | None) -> 
         raise ConditionNotMet(Reason.CONDITION_NOT_MET, message, {"current_version": str(version)})
 
 
-add_to_collection(AsyncCollection)
+async def page(
+    self: Any, name: str, value: Any = NoDefault.NO_DEFAULT, *, limit: int = 100, **options: Any
+) -> RecordPage[Any]:
+    results = self.find(name, value, limit=check_int("limit", limit), **options)
+    records = []
+    while (fetched := await results._next_page()) is not None:
+        records += fetched
+    return RecordPage(records, results.next_page_token)
+
+
+# The old names; see docs/reference/deprecated.md. They are added here because this module is loaded on first use.
+add_methods(AsyncCollection, put="set")
+add_method(AsyncCollection, "page", page, PAGING)
+add_keywords(AsyncCollection, "get_many", consistent="atomic")

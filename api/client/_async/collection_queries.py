@@ -35,9 +35,9 @@ from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Filter, OrderBy
 from ..results import Match, Record
-from .collection_deletes import AsyncDeletion
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
+    AsyncDeletion,
     check_readings,
     count_tested,
     counted_in_one_scan,

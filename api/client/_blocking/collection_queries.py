@@ -36,9 +36,9 @@ from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Filter, OrderBy
 from ..results import Match, Record
-from .collection_deletes import Deletion
 from .collection_indexes import CollectionIndexes
 from .collection_matches import (
+    Deletion,
     check_readings,
     count_tested,
     counted_in_one_scan,

@@ -13,8 +13,8 @@ from typing import Any
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
 from ringhold.api._internal.wire.transactions import is_size_enabled
-from ringhold.api.client._async.read_validation import validate_reads
 from ringhold.api.client._async.transact import AsyncTransaction
+from ringhold.api.client._async.transactions import validate_reads
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.read_sets import ReadSet, Records
