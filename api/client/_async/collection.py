@@ -112,13 +112,13 @@ from .collection_matches import (
     count_tested,
     count_values,
     counted_by_nodes,
+    open_filtered,
     pages_of,
     pages_with_warning,
     records_of,
     request_of,
     selected_entries,
-    tested,
-    walked,
+    walk_records,
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
 from .diagnostics import AsyncDiagnostics
@@ -673,7 +673,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         self._namespace._select(options)
         needs_records = not check_bool("keys_only", keys_only) or not wanted.is_plain
         scan: Callable[..., AsyncResults[Any]] = partial(self.client.scan, keys_only=not needs_records, **options)
-        records = tested(wanted, lambda: scan(**wanted.options()), lambda: scan(**wanted.earlier_options()))
+        records = open_filtered(wanted, lambda: scan(**wanted.options()), lambda: scan(**wanted.earlier_options()))
         if not needs_records:
             return records._converted(lambda key: self._fitting_key(key, on_mismatch))
         if keys_only:
@@ -808,7 +808,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             found = self.client.find(limit=limit, with_records=True, **query, **filtered)
             return found._within(self._keys.indexed_prefix, token, lambda match: match)
 
-        matches = tested(wanted, lambda: begin(wanted.options()), lambda: begin(wanted.earlier_options()))
+        matches = open_filtered(wanted, lambda: begin(wanted.options()), lambda: begin(wanted.earlier_options()))
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
 
@@ -961,7 +961,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         can_move = not index.is_one_value(query["value"])
         if not check_bool("dry_run", dry_run):
             await check_readings(wanted, find)
-            sweep = partial(walked, self.client, request, backwards, options.get("timeout"))
+            sweep = partial(walk_records, self.client, request, backwards, options.get("timeout"))
             deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return await deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
         count = 0

@@ -86,14 +86,14 @@ def record_of(item: Record | Match[Record]) -> Record:
     return item.record if isinstance(item, Match) else item
 
 
-def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[], Opened]) -> Opened:
+def open_filtered(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[], Opened]) -> Opened:
     """Opens the first of the iterators that accepts its page token, and makes it skip records that fail `wanted`."""
     try:
         results = begin()
     except InvalidRequest as error:
         if error.reason != Reason.BAD_PAGE_TOKEN or not others:
             raise
-        return tested(wanted, *others)
+        return open_filtered(wanted, *others)
     if not wanted.is_plain:
         results._pages.keeps = lambda item: wanted.may_keep(record_of(item))
         results._pages.check_skipped = lambda item: wanted.matches(record_of(item))
@@ -113,7 +113,7 @@ async def pages_with_warning(results: AsyncResults[Any]) -> AsyncIterator[list[R
         yield page
 
 
-async def walked(
+async def walk_records(
     client: "AsyncClient",
     request: QueryRequest | DeleteMatchesRequest,
     otherwise: Callable[[], AsyncIterator[list[Record]]],

@@ -42,10 +42,10 @@ from .collection_matches import (
     check_readings,
     count_tested,
     counted_in_one_scan,
+    open_filtered,
     pages_of,
     pages_with_warning,
-    tested,
-    walked,
+    walk_records,
 )
 from .queries import Query, first_result, source_of
 from .query_sources import QuerySource, Send, timeout_in
@@ -102,7 +102,7 @@ class ModelSource(QuerySource):
         selection = PlannedSelection(keys=keys, given=filter, order_by=order_by, may_scan=may_scan)
         query = partial(stored_query, collection.client, **options)
         criteria = selection.criteria()
-        candidates = tested(
+        candidates = open_filtered(
             selection.filter,
             lambda: query(**criteria),
             lambda: query(**selection.criteria_with_scan()),
@@ -387,13 +387,15 @@ class PlannedCalls:
     def walk(
         self, chosen: PlannedSelection, otherwise: Callable[[], Iterator[list[Record]]] | None = None
     ) -> Iterator[list[Record]]:
-        """Returns pages with each candidate once, even if it moves in its index. See `walked` for `otherwise`."""
+        """Returns pages with each candidate once, even if it moves in its index. See `walk_records` for `otherwise`."""
         allow_scan = self._options.get("allow_scan", False)
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=allow_scan)
         request = QueryRequest(criteria=criteria, limit=1)
         if (consistency := self._options.get("consistency", "linearizable")) == "stale":
             request.consistency = CONSISTENCY_STALE
-        return walked(self._client, request, otherwise or partial(self._each_once, chosen), self._timeout, consistency)
+        return walk_records(
+            self._client, request, otherwise or partial(self._each_once, chosen), self._timeout, consistency
+        )
 
     def _each_once(self, chosen: PlannedSelection) -> Iterator[list[Record]]:
         """Replaces a walk. It uses an index only if no record can move between two pages, and otherwise scans."""
