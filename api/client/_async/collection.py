@@ -870,7 +870,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)
-        calls = AsyncPlannedCalls(self.client, self._indexes, {"allow_scan": allow_scan, "timeout": timeout})
+        options = {"allow_scan": allow_scan, "timeout": timeout}
+        calls = AsyncPlannedCalls(client=self.client, indexes=self._indexes, options=options)
 
         async def count(text: str) -> int:
             return await calls.query(selection, text).count()
@@ -994,7 +995,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         keep_ttl = options.get("keep_ttl", True)
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
-        calls = AsyncPlannedCalls(self.client, self._indexes, options)
+        calls = AsyncPlannedCalls(client=self.client, indexes=self._indexes, options=options)
         if request.dry_run and not wanted.is_plain:
             run = PatchRun(given, self.prefix)
             run.add_page(await calls.count(selection), [], b"")

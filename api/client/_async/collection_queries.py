@@ -135,7 +135,7 @@ class AsyncModelSource(AsyncQuerySource):
         return self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
 
     def _calls(self, options: Mapping[str, Any]) -> "AsyncPlannedCalls":
-        return AsyncPlannedCalls(self._collection.client, self._indexes, options)
+        return AsyncPlannedCalls(client=self._collection.client, indexes=self._indexes, options=options)
 
     async def fetch(self) -> list[Any] | None:
         page = await self._fetch_page(self.pages)
@@ -368,7 +368,7 @@ class AsyncPlannedPages:
 class AsyncPlannedCalls:
     """Reads, counts and deletes all candidates of a selection, with the `options` of one call but without its limit."""
 
-    def __init__(self, client: "AsyncClient", indexes: AsyncCollectionIndexes, options: Mapping[str, Any]) -> None:
+    def __init__(self, *, client: "AsyncClient", indexes: AsyncCollectionIndexes, options: Mapping[str, Any]) -> None:
         self._client = client
         self._indexes = indexes
         self._options = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}

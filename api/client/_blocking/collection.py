@@ -867,7 +867,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)
-        calls = PlannedCalls(self.client, self._indexes, {"allow_scan": allow_scan, "timeout": timeout})
+        options = {"allow_scan": allow_scan, "timeout": timeout}
+        calls = PlannedCalls(client=self.client, indexes=self._indexes, options=options)
 
         def count(text: str) -> int:
             return calls.query(selection, text).count()
@@ -991,7 +992,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         keep_ttl = options.get("keep_ttl", True)
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
-        calls = PlannedCalls(self.client, self._indexes, options)
+        calls = PlannedCalls(client=self.client, indexes=self._indexes, options=options)
         if request.dry_run and not wanted.is_plain:
             run = PatchRun(given, self.prefix)
             run.add_page(calls.count(selection), [], b"")

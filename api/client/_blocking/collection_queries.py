@@ -136,7 +136,7 @@ class ModelSource(QuerySource):
         return self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
 
     def _calls(self, options: Mapping[str, Any]) -> "PlannedCalls":
-        return PlannedCalls(self._collection.client, self._indexes, options)
+        return PlannedCalls(client=self._collection.client, indexes=self._indexes, options=options)
 
     def fetch(self) -> list[Any] | None:
         page = self._fetch_page(self.pages)
@@ -365,7 +365,7 @@ class PlannedPages:
 class PlannedCalls:
     """Reads, counts and deletes all candidates of a selection, with the `options` of one call but without its limit."""
 
-    def __init__(self, client: "Client", indexes: CollectionIndexes, options: Mapping[str, Any]) -> None:
+    def __init__(self, *, client: "Client", indexes: CollectionIndexes, options: Mapping[str, Any]) -> None:
         self._client = client
         self._indexes = indexes
         self._options = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
