@@ -21,7 +21,7 @@ FieldPath: TypeAlias = tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class WrittenPart:
     """A part of an object, and the `document` that the model writes for it. `value` is None if it is not known."""
 
     document: Any
@@ -40,18 +40,20 @@ class Written:
         fields = model_fields(kind).values() if is_model(kind) else ()
         return {each.stored_name: each for each in fields if each.stored_name in self.document}
 
-    def parts(self) -> dict[Any, "Written"]:
+    def parts(self) -> dict[Any, "WrittenPart"]:
         """The members of an object by their names, or the elements of an array by their positions."""
         value = self.unwrapped()
         if isinstance(self.document, list):
             elements = members(value) or {}
-            return {at: Written(each, elements.get(at), self.path) for at, each in enumerate(self.document)}
+            return {at: WrittenPart(each, elements.get(at), self.path) for at, each in enumerate(self.document)}
         if is_model(type(value)):
             by_name = fields_of(value)
             values = {name: by_name[field.name] for name, field in self.fields().items()}
-            return {name: Written(each, values.get(name), (*self.path, name)) for name, each in self.document.items()}
+            return {
+                name: WrittenPart(each, values.get(name), (*self.path, name)) for name, each in self.document.items()
+            }
         values = {str(name): each for name, each in (members(value) or {}).items()}
-        return {name: Written(each, values.get(name), self.path) for name, each in self.document.items()}
+        return {name: WrittenPart(each, values.get(name), self.path) for name, each in self.document.items()}
 
 
 class LoadedRecord:
@@ -123,7 +125,7 @@ class LoadedRecord:
 
     def _text(self, value: Any, overlay: "Overlay") -> bytes:
         own = self._dump(value)
-        document = overlay.merged(self._stored, Written(self._before, self.value), Written(parsed(own), value))
+        document = overlay.merged(self._stored, WrittenPart(self._before, self.value), WrittenPart(parsed(own), value))
         if (overlay.unknown or overlay.skipped) and (expected := self._as_read(own)) is not None:
             self._drop_what_is_read(document, overlay, expected)
         return msgspec.json.encode(document)
@@ -210,7 +212,7 @@ class Overlay:
         self.spared: set[FieldPath] = set()
         """The fields whose stored form was kept."""
 
-    def merged(self, stored: Any, old: Written, new: Written) -> Any:
+    def merged(self, stored: Any, old: WrittenPart, new: WrittenPart) -> Any:
         if stored == old.document or is_of_another_model(old.unwrapped(), new.unwrapped()):
             return new.document
         kinds = {type(stored), type(old.document), type(new.document)}
@@ -228,13 +230,13 @@ class Overlay:
         is_rounded = is_unchanged and is_read_as(stored, old.document)
         return self._restore(stored, new.document) if is_rounded else new.document
 
-    def _spare(self, part: Written) -> bool:
+    def _spare(self, part: WrittenPart) -> bool:
         """Returns whether a part keeps its stored form, and notes its field if so."""
         if is_spared := self._spares(part.path):
             self.spared.add(part.path)
         return is_spared
 
-    def _object(self, stored: dict[str, Any], old: Written, new: Written) -> dict[str, Any]:
+    def _object(self, stored: dict[str, Any], old: WrittenPart, new: WrittenPart) -> dict[str, Any]:
         before, fields = old.parts(), new.fields()
         spellings = stored_keys(stored, before) if isinstance(old.unwrapped(), Mapping) else {}
         result = {}
@@ -252,7 +254,7 @@ class Overlay:
                 self.unknown.append((result, name))
         return result
 
-    def _array(self, stored: list[Any], old: Written, new: Written) -> list[Any]:
+    def _array(self, stored: list[Any], old: WrittenPart, new: WrittenPart) -> list[Any]:
         before, after = old.parts(), new.parts()
         loaded_from = self._find_stored(stored, old.document)
         origins = earlier_positions(old.document, new.document)
