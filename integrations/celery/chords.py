@@ -89,8 +89,7 @@ class ChordRecords:
     def keep_parts(self, keep_header: Callable[[], None]) -> None:
         """Renews the parts after each result, so that they outlive the state, whose TTL has just started again.
 
-        Renewing all parts each time would take n² writes. So they get twice the TTL, and are renewed only if half a TTL
-        has passed. The remaining half is the time that a renewal may take.
+        It does so only once half a TTL has passed. The remaining half is the time that a renewal may take.
         """
         if self._ttl is None or self.client.exists(self._renewed):
             return

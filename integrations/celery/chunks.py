@@ -124,7 +124,6 @@ class LargeRecord:
 
 
 def chunk_keys(prefix: bytes, value: bytes) -> list[bytes]:
-    """The keys of the chunks that a stored value refers to."""
     if (reference := REFERENCE.fullmatch(value)) is None:
         return []
     return [chunk_key(prefix, reference[1], number) for number in range(int(reference[2]))]

@@ -1,7 +1,4 @@
-"""Users, roles and tokens in the client: making tokens, and the results of `list_access`, `change_access` and `whoami`.
-
-See docs/operate/security.md.
-"""
+"""Creates tokens, and converts the requests and results for users and roles. See docs/operate/security.md."""
 
 import time
 from collections.abc import Iterable, Sequence

@@ -54,7 +54,6 @@ class BatchCall(Call[list[OperationResult]]):
 
     @property
     def size_bytes(self) -> int:
-        """The size of the request."""
         return self._request.ByteSize()
 
     @property

@@ -62,7 +62,6 @@ class CoalescedOperation:
             self.future.set_result(event)
 
     def expire(self) -> None:
-        """Fails the operation because its deadline has passed."""
         if self.is_sent:
             self.complete(AttemptFailed(error_for(Reason.NO_ANSWER, "no answer came in time")))
         else:

@@ -109,7 +109,6 @@ class RetryGroup:
 def group_operations(
     operations: Sequence[Operation], keys: Sequence[bytes], partitions: Sequence[int | None], request_id: bytes
 ) -> list[RetryGroup]:
-    """Groups the operations of a batch, given the key and the partition of each, and the request_id of the batch."""
     groups: list[RetryGroup] = []
     commands: dict[int | None, RetryGroup] = {}
     for position, (operation, key, partition) in enumerate(zip(operations, keys, partitions, strict=True)):

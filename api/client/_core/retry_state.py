@@ -215,7 +215,6 @@ def more_informative(previous: RingholdError | None, latest: RingholdError) -> R
 
 
 def no_attempt_error() -> TimedOut:
-    """The error of a request whose deadline left no time for an attempt."""
     return TimedOut(Reason.TIMED_OUT, "the deadline passed before the first attempt")
 
 

@@ -222,11 +222,9 @@ class Routing:
         return state.leader == address and not state.is_failing
 
     def has_replica(self, partition: int | None, address: str) -> bool:
-        """Whether the endpoint is known to hold a replica of the partition."""
         return address in self._state_of(partition).replicas
 
     def has_untried(self, tried: Collection[str]) -> bool:
-        """Whether there is an endpoint that is not in `tried`."""
         return any(address not in tried for address in self._addresses)
 
     def claim_topology_refresh(self, now: float) -> bool:

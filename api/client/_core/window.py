@@ -71,7 +71,7 @@ class Place:
 
 
 class Window:
-    """The running and waiting calls of one lane and `Call.company`. Each place must `leave`, whatever its outcome."""
+    """The running and waiting calls of one lane and `Call.company`. Each place must `leave` in the end."""
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.limit = float(initial)

@@ -132,7 +132,6 @@ def patched_record(response: kv_pb2.PatchResponse) -> Record:
 
 
 def first_record(response: Any) -> tuple[Record | None, list[str]]:
-    """The record and the warnings of a PatchFirstResponse."""
     record = found_record(response.record, False, 0) if response.HasField("record") else None
     return record, response.warnings[:]
 

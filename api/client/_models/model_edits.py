@@ -1,7 +1,4 @@
-"""Applies list edits, minimums and maximums to a model's objects, or converts them for the cluster if that is safe.
-
-See docs/guide/models.md.
-"""
+"""Applies list edits, minimums and maximums to a model's objects, or converts them for the cluster if that is safe."""
 
 import dataclasses
 from datetime import date, datetime

@@ -67,7 +67,6 @@ def channel_options(config: ClientConfig) -> Sequence[tuple[str, Any]]:
 
 
 def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
-    """The stub of each method on a channel, by request type."""
     methods: Mapping[type[Message], RemoteMethod] = {**METHODS, Empty: PING_METHOD}
     return {
         request: (channel.stream_stream if method.is_stream else channel.unary_unary)(

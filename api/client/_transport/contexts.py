@@ -1,7 +1,4 @@
-"""Reads a client's connection settings from a URL, from environment variables, or from the file of named contexts.
-
-The command line uses the same file. See docs/reference/python.md.
-"""
+"""Reads connection settings from a URL, the environment, or the file of named contexts that the command line shares."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,4 @@
-"""The client's end of a direct connection: how it is opened, and its reads and writes, none of which blocks.
-
-See docs/internals/network.md, "Direct connections".
-"""
+"""Opens the client's end of a direct connection, and reads and writes without blocking (docs/internals/network.md)."""
 
 import select
 import socket
