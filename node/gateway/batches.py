@@ -420,7 +420,6 @@ def cut_by_work(commands: Sequence[BatchCommand]) -> Sequence[Sequence[BatchComm
 
 
 def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:
-    """Raises InvalidRequest if the batch as a whole exceeds a limit."""
     limits.check_batch_length(len(request.operations))
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_large(Reason.BATCH_TOO_LARGE, "the batch", size, limits.batch_bytes_max)

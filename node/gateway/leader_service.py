@@ -305,7 +305,7 @@ def may_wait(encoded: bytes) -> bool:
 
 
 def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
-    """Raises InvalidRequest unless this node can compute the result of an operation of PATCH_KINDS."""
+    """Check that this node can compute the result of an operation of PATCH_KINDS. Raises InvalidRequest."""
     if kind & ~CONDITIONAL == COMPARE_FIELD:
         decode_relation(requested)
     elif kind & ~CONDITIONAL == DELETE_FILTERED:

@@ -15,7 +15,7 @@ LOST_REPORT_S_MAX = 3.0
 
 
 class LostReplicas:
-    """The lost replicas that nodes have reported during one request."""
+    """The lost replicas that nodes have reported during one request. If all are lost, the request need not wait."""
 
     def __init__(self, clock: Clock, leader_cache: LeaderCache) -> None:
         self._clock = clock

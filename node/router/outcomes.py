@@ -70,7 +70,7 @@ def check_room(applied: Applied) -> None:
 
 
 def check_answered(applied: Applied) -> None:
-    """Raises Overloaded or Unavailable if the verdict says nothing about the request, which can be repeated."""
+    """Check that a verdict settles the request. Otherwise raises Overloaded or Unavailable: it can be repeated."""
     check_room(applied)
     if applied.outcome[0] == Verdict.OWNED:
         message = "the request_id belongs to a user, and this node does not know users or feature level 2"

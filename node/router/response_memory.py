@@ -59,7 +59,7 @@ class ResponseMemory:
             self._release(reservation)
 
     def grow(self, reservation: ResponseReservation) -> None:
-        """See `ResponseReservation.add`."""
+        """Count what a request has added beyond its reservation. Raises Overloaded."""
         if reservation not in self._running:  # a late answer to a request that has failed
             return
         self._expected = max(self._expected, reservation.size)

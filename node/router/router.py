@@ -105,7 +105,7 @@ class LeaderAttempt(msgspec.Struct, frozen=True):
     deadline: float
 
     async def send(self, request: Request) -> Reply:
-        """Raises as `Forwarder.request`."""
+        """Send a request to the leader. Raises as `Forwarder.request`."""
         group = self.group
         return await self.router.request(self.node_id, group, request, self.timeout_s, self.deadline, led=(group,))
 
@@ -270,11 +270,9 @@ class Router:
 
     @property
     def is_isolated(self) -> bool:
-        """See `Liveness.is_isolated`."""
         return self._liveness.is_isolated
 
     def is_cut_off(self) -> bool:
-        """See `Liveness.is_cut_off`."""
         return self._liveness.is_cut_off
 
     def _leads(self, group: int) -> bool:
@@ -588,7 +586,7 @@ async def read_waiting(
 
 
 def check_anchor(applied: Applied, command: Command) -> None:
-    """Raises AnchorOutOfRange if the mutations expired between their proposal and their entry. They were not applied.
+    """Raise AnchorOutOfRange if the mutations expired between their proposal and their entry, and so were not applied.
 
     This does not determine the outcome of an earlier attempt, whose record may already be deleted. For a command that
     resolves a request, expiry is a valid outcome.

@@ -139,7 +139,7 @@ class MatchDeletes:
         return count
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
-        """Raises CatalogDiffers unless these groups have the indexes of the plan."""
+        """Check that these groups still have the indexes of the plan. Raises CatalogDiffers."""
         probe = plan.spec.with_source(bounds=NOTHING, ranges=()).with_limits(matches_max=1)
         await self._scatter_gather.gather(groups, probe, Reading(), deadline)
 

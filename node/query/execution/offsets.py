@@ -27,7 +27,7 @@ class Skipped(NamedTuple):
 
 
 def check_offset(offset: int, feature_level: int) -> None:
-    """Raises InvalidRequest, and Unsupported while some gateway would ignore the offset in a page token."""
+    """Check an offset. Raises InvalidRequest, and Unsupported while some gateway would ignore it in a token."""
     if offset > OFFSET_MAX:
         raise invalid(f"the offset is {offset:,}, at most {OFFSET_MAX:,} are allowed: continue with page tokens")
     if feature_level < SORT_LEVEL:

@@ -101,7 +101,7 @@ async def _records(
 
 
 def check_selection(request: RangeRequest, limits: Limits) -> None:
-    """Raises InvalidRequest if the request selects no keys, or has a bound that no key can have."""
+    """Check that a request has a prefix or a range, with bounds that keys can have. Raises InvalidRequest."""
     if request.WhichOneof("match") not in ("prefix", "range"):  # `selected_keys` would take another for all keys
         raise InvalidRequest(Reason.QUERY_INVALID, "the request has no prefix or range")
     for bound in (request.prefix, request.range.start, request.range.end):

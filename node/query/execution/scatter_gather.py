@@ -55,7 +55,7 @@ class GatheredPage:
     behind_ms: int | None = 0
     counts: dict[int, GroupCount] = field(default_factory=dict)
     sources: list[tuple[str, int, float]] = field(default_factory=list)
-    """For each of `answers` its node, the number of its groups, and the seconds since its round began."""
+    """The origin of each answer: its node, the number of its groups, and the seconds since its round began."""
 
     @property
     def examined(self) -> int:
@@ -211,7 +211,7 @@ class PageQuestion(Question):
         return refusals
 
     def gives_up(self, missing: Sequence[int], rounds: int) -> bool:
-        """Raises DataLoss for groups without a healthy replica, unless the page may be partial."""
+        """Whether to stop asking. Raises DataLoss for groups without a healthy replica, unless partial is allowed."""
         if self.allows_partial:  # the second round follows redirects; a third would wait for elections
             return rounds == 2 or self.router.is_isolated
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:

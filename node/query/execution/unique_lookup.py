@@ -123,7 +123,7 @@ class UniqueLookups:
         ids = [each.id for each in plan.declared.values()]
 
         async def confirm() -> None:
-            """Raises unless each partition has the indexes of the query ready."""
+            """Check that each partition has the indexes of the query ready."""
             await self._scatter_gather.gather(plan.groups, probe_of(names, plan.declared), Reading(), deadline)
 
         failures = unanswered = 0

@@ -73,7 +73,7 @@ NO_ORDER = Order()
 
 
 def parse_order(texts: Sequence[str]) -> Order:
-    """Raises InvalidRequest.
+    """Parse the sort fields of a request. Raises InvalidRequest.
 
     >>> parse_order(["-customer", "-created:datetime"]).descending
     True

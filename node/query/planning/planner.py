@@ -50,7 +50,7 @@ class PartitionReader(Protocol):
     def limits(self) -> Limits: ...
 
     def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float, /) -> Awaitable[object]:
-        """Raises CatalogDiffers if a partition disagrees with what the query assumes."""
+        """Query the groups. Raises CatalogDiffers if a partition disagrees with what the query assumes."""
 
 
 class Planner:
