@@ -120,18 +120,6 @@ class GatewayHost:
     timeout_factor: float = 1.0
 
 
-def router_of(host: GatewayHost) -> Router:
-    return Router(
-        groups=host.groups,
-        proposals=host.proposals,
-        liveness=host.liveness,
-        proximity=host.proximity,
-        exchange=host.exchange,
-        retry_policy=RetryPolicy(config=host.retries, clock=host.clock, rng=host.rng),
-        rng=host.rng,
-    )
-
-
 class Gateway:
     """Serves client calls for any key, wherever its leader is. It builds the router and the services on top of it.
 
@@ -161,10 +149,32 @@ class Gateway:
             limits=limits,
             clock=clock,
         )
-        self.router = router = router_of(host)
+        self.router = router = Router(
+            groups=groups,
+            proposals=host.proposals,
+            liveness=host.liveness,
+            proximity=host.proximity,
+            exchange=host.exchange,
+            retry_policy=RetryPolicy(config=host.retries, clock=clock, rng=rng),
+            rng=rng,
+        )
         supervisor, factor = host.supervisor, host.timeout_factor
-        self.observers = observers_of(host, self.local_queries)
-        self.coordinator = coordinator_of(host, router)
+        self.observers = Observers(
+            groups=groups,
+            queries=self.local_queries,
+            engine=host.engine,
+            topology=host.topology,
+            rng=rng,
+            timeout_factor=factor,
+        )
+        self.coordinator = Coordinator(
+            router=router,
+            predictor=ClaimPredictor(groups=groups, replica_set=host.replica_set),
+            topology=host.topology,
+            supervisor=supervisor,
+            rng=rng,
+            timeout_factor=factor,
+        )
         self.submitter = Submitter(router=router, coordinator=self.coordinator)
         self.resolver = Resolver(
             router=router,
@@ -192,7 +202,10 @@ class Gateway:
             engine=host.engine,
             topology=host.topology,
         )
-        self.usage = usage_counts(host, router, self.local_queries)
+        usage_pages = UsagePages(groups=groups, replica_set=host.replica_set, local_queries=self.local_queries)
+        self.usage = UsageCounts(
+            router=router, pages=usage_pages, topology=host.topology, limits=limits, supervisor=supervisor
+        )
         self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
         self.coalescer = LookupCoalescer(limits=limits, clock=clock)
         self.routes = self._pipeline.routes
@@ -514,35 +527,6 @@ class Gateway:
         plan = make_plan(command, keys, lists, topology.partitions)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
         return outcome, header_of(partition, topology, log_time_ms)
-
-
-def coordinator_of(host: GatewayHost, router: Router) -> Coordinator:
-    return Coordinator(
-        router=router,
-        predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
-        topology=host.topology,
-        supervisor=host.supervisor,
-        rng=host.rng,
-        timeout_factor=host.timeout_factor,
-    )
-
-
-def observers_of(host: GatewayHost, local_queries: LocalQueries) -> Observers:
-    return Observers(
-        groups=host.groups,
-        queries=local_queries,
-        engine=host.engine,
-        topology=host.topology,
-        rng=host.rng,
-        timeout_factor=host.timeout_factor,
-    )
-
-
-def usage_counts(host: GatewayHost, router: Router, local_queries: LocalQueries) -> UsageCounts:
-    pages = UsagePages(groups=host.groups, replica_set=host.replica_set, local_queries=local_queries)
-    return UsageCounts(
-        router=router, pages=pages, topology=host.topology, limits=host.limits, supervisor=host.supervisor
-    )
 
 
 def resolve_response(outcome: Outcome, header: kv_pb2.Header, user: Permissions | None) -> kv_pb2.ResolveResponse:

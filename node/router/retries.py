@@ -1,11 +1,11 @@
 """Decides on retries of one operation: timeouts, pauses, and the error when no time is left."""
 
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ...api._internal.backoff import longest_pause_s, transfer_allowance_s
-from ...api.errors import InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
+from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..peers.exchange import RequestLost
 from ..replication.pending import AnchorOutOfRange, KeysLocked, NotLeader
@@ -13,7 +13,10 @@ from ..runtime.clock import Clock
 from ..statemachine.operations import Command, changed_keys
 from .failures import UNANSWERED
 from .leader_cache import IsReachable, LeaderCache
-from .lost_groups import LostReplicas, group_name, no_healthy_replica
+
+LOST_REPORT_S_MAX = 3.0
+"""A report that a replica is lost expires after this time, because the replica may have been rebuilt."""
+
 
 OVERTIME_S_MAX = 60.0
 """Bounds the attempts of operations that have no deadline."""
@@ -195,3 +198,51 @@ class Attempts:
 def isolated_error(consequence: str) -> Unavailable:
     """The error for a client that should ask another node, because this one is isolated."""
     return Unavailable(Reason.NO_PEERS, f"this node has no connection to any other node; {consequence}", CUT_OFF)
+
+
+class LostReplicas:
+    """The lost replicas that nodes have reported during one request. If all are lost, the request need not wait."""
+
+    def __init__(self, clock: Clock, leader_cache: LeaderCache) -> None:
+        self._clock = clock
+        self._leader_cache = leader_cache
+        self._reported: dict[int, dict[str, float]] = {}
+
+    def record(self, group: int, node: str, *, is_lost: bool) -> None:
+        """Record that a node does not serve the group, and whether the reason is a lost replica."""
+        lost_at = self._reported.setdefault(group, {})
+        if is_lost:
+            lost_at[node] = self._clock.now()
+        else:
+            lost_at.pop(node, None)
+
+    def is_group_lost(self, group: int) -> bool:
+        """Whether all nodes that should have a replica, and the cached leader, have reported that theirs is lost.
+
+        A node that does not answer may have a healthy one.
+        """
+        lost = self._lost(group)
+        return lost.issuperset(self._leader_cache.replicas(group)) and self._leader_cache.leader(group) in lost
+
+    def pick_other_replica(self, group: int, node: str) -> str:
+        """Return `node`, or, if its replica is lost, another node whose replica is not known to be lost."""
+        if group not in self._reported or node not in (lost := self._lost(group)):
+            return node
+        return next((replica for replica in self._leader_cache.replicas(group) if replica not in lost), node)
+
+    def _lost(self, group: int) -> set[str]:
+        if group not in self._reported:
+            return set()
+        oldest = self._clock.now() - LOST_REPORT_S_MAX
+        return {node for node, at in self._reported.get(group, {}).items() if at >= oldest}
+
+
+def no_healthy_replica(groups: Sequence[int]) -> DataLoss:
+    """The error for groups without a healthy replica. Its details name the first of them."""
+    names = ", ".join(map(group_name, groups))
+    details = {} if groups[0] == SYSTEM_GROUP else {"partition": str(partition_of_group(groups[0]))}
+    return DataLoss(Reason.NO_HEALTHY_REPLICA, f"no healthy replica is left of {names}", details)
+
+
+def group_name(group: int) -> str:
+    return "the system group" if group == SYSTEM_GROUP else f"partition {partition_of_group(group)}"

@@ -44,10 +44,9 @@ from .commit_timer import CommitTimer
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED
 from .forwarding import Forwarder, answer_in, applied_in, rows_in
 from .leader_cache import IsReachable, LeaderCache
-from .lost_groups import no_healthy_replica
 from .outcomes import check_room
 from .request_timing import RequestTiming, RequestTimings, has_result, slowest_stages, stages_in
-from .retries import Attempts, RetryPolicy, isolated_error
+from .retries import Attempts, RetryPolicy, isolated_error, no_healthy_replica
 
 COMMANDS_PER_REQUEST_MAX = 64
 """Commands of a batch in one request. The receiving node appends all of them in one callback (P8)."""

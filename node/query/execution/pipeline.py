@@ -21,10 +21,10 @@ from ...transactions.local_claims import LocalClaims
 from ..leader.local_query import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import aggregated_count, count_page, is_aggregated, visible_count
-from .explanations import explain_gathering, explained
 from .key_walk import KeyWalk, WalkPosition
 from .partial_results import NO_SHARE, read_share
 from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
+from .responses import explain_gathering, explained
 from .scatter_gather import GatheredPage, ScatterGather
 from .sort_warnings import sorted_records
 from .unique_lookup import UniqueLookups

@@ -56,7 +56,6 @@ from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort, SortOptions
 from .coalesced_lookups import may_be_coalesced
 from .counts import can_move, counts_pages
-from .explanations import explain_choice, explain_sort
 from .key_walk import is_walk
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
@@ -71,7 +70,7 @@ from .pipeline_types import (
     page_limit,
     plan_checksum,
 )
-from .responses import describe, fill_messages, fill_stored
+from .responses import describe, explain_choice, explain_sort, fill_messages, fill_stored
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
 

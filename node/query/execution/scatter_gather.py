@@ -21,9 +21,9 @@ from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ...reading.queries import GroupCount
 from ...router.failures import UNANSWERED
-from ...router.lost_groups import LostReplicas, no_healthy_replica
 from ...router.records import incomplete_error
 from ...router.response_memory import ResponseMemory, ResponseReservation
+from ...router.retries import LostReplicas, no_healthy_replica
 from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice

@@ -32,8 +32,8 @@ from ...transactions.claims import group_of_claim
 from ...transactions.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
 from ..planning.plans import Plan, Reading, probe_of
 from ..planning.request_filters import filter_in_time
-from .explanations import explain_gathering, explained
 from .pipeline_types import QueryContext, QueryResult, QuerySelection
+from .responses import explain_gathering, explained
 from .scatter_gather import GatheredPage, ScatterGather
 
 COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX

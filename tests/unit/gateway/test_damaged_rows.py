@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.replication.pending import NotLeader
 from ringhold.node.router.failures import from_failure, to_failure
-from ringhold.node.router.lost_groups import LOST_REPORT_S_MAX
+from ringhold.node.router.retries import LOST_REPORT_S_MAX
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
