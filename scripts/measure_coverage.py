@@ -2,7 +2,7 @@
 
     python scripts/measure_coverage.py [pytest options]
 
-Branches count as well as lines: the percentage is that of scatter_gather.py. Lines that no test reaches are in
+Branches count as well as lines: the percentage is that of coverage.py. Lines that no test reaches are in
 build/coverage.txt. Processes that tests start are measured too, but not the clusters of tests/cluster.
 """
 
