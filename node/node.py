@@ -43,7 +43,7 @@ from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership, PeerDeparted
 from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
-from .own_records.saved_tallies import load_tallies
+from .own_records.saved_tallies import load_usage_counters
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.bandwidth import serve_padding
 from .peers.dial_log import DialLog
@@ -468,7 +468,9 @@ class RunningNode:
             if record.reason == RECOVERY_REASON or topology.may_have_only_copy(replication.groups.node_id, group):
                 replication.replica_set.keep_if_lost(group)
         self._are_groups_open = True
-        replication.tallies.resume(load_tallies(self._parts.engine, partial(self.scrubber.report_discarded, "tally")))
+        replication.tallies.resume(
+            load_usage_counters(self._parts.engine, partial(self.scrubber.report_discarded, "tally"))
+        )
         replication.log_clocks.resume(partial(self.scrubber.report_discarded, "clocks"))
         if self.settings.counts_downtime:
             self._downtime.resume(self._parts.engine.get, partial(self.scrubber.report_discarded, "clocks.wall"))

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from ..api._internal.redirects import REDIRECTS, Target
+from ..api._internal.redirects import REDIRECTS, RedirectTarget
 
 if TYPE_CHECKING:
     from ..api.client import Client
@@ -45,14 +45,14 @@ class ClientRedirection:
         self.expects_stray_calls = False
         """Whether calls that are not redirected are intended, as in a test without `ringhold_cluster`."""
         self._first_stray_call: tuple[str, int, str] | None = None
-        self._target: Target | None = None
+        self._target: RedirectTarget | None = None
 
     def update(self, *, is_wanted: bool) -> None:
         self.is_wanted = is_wanted
         if self.cluster is None:
             return
         with suppress(ValueError):  # the cluster has stopped, so calls fail rather than reach the developer's cluster
-            self._target = Target(tuple(self.cluster.endpoints), getattr(self.cluster, "_replacements", 0))
+            self._target = RedirectTarget(tuple(self.cluster.endpoints), getattr(self.cluster, "_replacements", 0))
         REDIRECTS.point_at(self._target if is_wanted else None)
 
     @contextmanager

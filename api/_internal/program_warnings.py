@@ -8,7 +8,7 @@ from ..errors import RingholdWarning
 PACKAGE = __name__.partition(".")[0]
 
 
-def warn_program(message: str) -> None:
+def warn_application(message: str) -> None:
     """Issues a RingholdWarning for the line of the application that has called the client."""
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith(f"{PACKAGE}.api."):
@@ -20,6 +20,6 @@ def warn_program(message: str) -> None:
 def warn_after_write(message: str) -> None:
     """Warns without raising. If a filter makes warnings errors, raising would hide the result of the write."""
     try:
-        warn_program(message)
+        warn_application(message)
     except RingholdWarning as warning:
         warnings.showwarning(warning, RingholdWarning, PACKAGE, 0)

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 CLUSTER_VARIABLES = ("RINGHOLD_ENDPOINTS", "RINGHOLD_CONTEXT")
 
 
-class Target(NamedTuple):
+class RedirectTarget(NamedTuple):
     """A test cluster. `replacements` tells successive clusters at the same addresses apart."""
 
     endpoints: tuple[str, ...]
@@ -21,7 +21,7 @@ class Redirects:
 
     def __init__(self) -> None:
         self._clients: WeakValueDictionary[int, Any] = WeakValueDictionary()  # a subclass may not be hashable
-        self._target: Target | None = None
+        self._target: RedirectTarget | None = None
         self.trusts_environment = False
         """True once the plugin has set the variables for a test, which may then change them on purpose."""
         self.on_call: Callable[[Sequence[str]], None] | None = None
@@ -37,7 +37,7 @@ class Redirects:
         if not is_chosen or tuple(client._sender.core.endpoints) == self._target.endpoints:
             client._sender = client._sender.redirected(self._target)
 
-    def point_at(self, target: Target | None) -> None:
+    def point_at(self, target: RedirectTarget | None) -> None:
         """Redirects all clients to the target. None returns each client to its own cluster."""
         self._target = target
         for reference in self._clients.valuerefs():

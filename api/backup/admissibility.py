@@ -23,7 +23,7 @@ from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedIndex
 from .errors import BackupError, RestoreRefused
-from .patience import Patience
+from .retrier import Retrier
 
 COMBINATIONS_MAX = 64
 """The combinations of field values in one query, which keeps it within the limit of the nodes."""
@@ -192,14 +192,14 @@ def check_no_rebuild(
             raise refusal(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
 
 
-def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
+def holders_of(client: Client, retrier: Retrier, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
     """Pairs each restored key with another record that has its unique value now. `keys` maps values to keys."""
 
     def ask(fields: Sequence[set[bytes | None]]) -> list[tuple[bytes, bytes]]:
         matches = client.find(index, tuple(AnyOf(*values) for values in fields), with_records=False)
         return [(keys[each.index_value], each.key) for each in matches if each.index_value in keys]
 
-    return [(key, holder) for query in queries_for(keys) for key, holder in patience.call(ask, query) if key != holder]
+    return [(key, holder) for query in queries_for(keys) for key, holder in retrier.call(ask, query) if key != holder]
 
 
 def queries_for(values: Iterable[bytes]) -> Iterator[list[set[bytes | None]]]:

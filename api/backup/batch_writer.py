@@ -10,8 +10,8 @@ from ..client import Client
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse
 from .contents import ArchivedRecord
-from .patience import PASSING_ERRORS, Patience
 from .restore_plans import RestorePlan
+from .retrier import PASSING_ERRORS, Retrier
 from .selection import BATCH_RECORDS, TOO_LARGE, missing_among
 from .workers import SEGMENTS_IN_FLIGHT, pause_work
 
@@ -19,7 +19,7 @@ REJECTIONS_NAMED = 3
 
 
 @dataclass(slots=True)
-class Tally:
+class RestoreCounters:
     """Counts what became of the records of a restore. RestoreCounts explains the fields."""
 
     records: int = 0
@@ -44,14 +44,14 @@ class Tally:
 class PartWriter:
     """Divides batches into parts that the cluster can take now. Threads share it."""
 
-    def __init__(self, patience: Patience) -> None:
-        self._patience = patience
+    def __init__(self, retrier: Retrier) -> None:
+        self._retrier = retrier
         self._sizes = BatchSizes(records_max=BATCH_RECORDS, slots_max=SEGMENTS_IN_FLIGHT)
 
     def write(self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]) -> None:
         """Write a batch part by part. A failed part is retried in smaller parts. Raises RingholdError."""
         while batch:
-            batch = batch[self._patience.call(self._write_first, batch, write_part) :]
+            batch = batch[self._retrier.call(self._write_first, batch, write_part) :]
 
     def _write_first(
         self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]
@@ -76,11 +76,11 @@ class PartWriter:
 class BatchWriter:
     """Writes and counts the batches of a restore, whose threads share it. Its methods raise RingholdError."""
 
-    def __init__(self, *, client: Client, plan: RestorePlan, patience: Patience) -> None:
-        self.tally = Tally()
+    def __init__(self, *, client: Client, plan: RestorePlan, retrier: Retrier) -> None:
+        self.counters = RestoreCounters()
         self._client = client
         self._plan = plan
-        self._parts = PartWriter(patience)
+        self._parts = PartWriter(retrier)
         self._lock = Lock()
 
     def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:
@@ -97,19 +97,19 @@ class BatchWriter:
         answer = self._send(wanted) if wanted else RestoreRecordsResponse()
         ttls_ms = [each.ttl_ms for each in wanted if each.ttl_ms]
         with self._lock:
-            tally = self.tally
-            tally.records += answer.restored + answer.renumbered + answer.unchanged
-            tally.renumbered += answer.renumbered
-            tally.with_ttl += len(ttls_ms)
+            counters = self.counters
+            counters.records += answer.restored + answer.renumbered + answer.unchanged
+            counters.renumbered += answer.renumbered
+            counters.with_ttl += len(ttls_ms)
             if answer.unchanged:  # such a record keeps what is left of the TTL from an earlier attempt
-                tally.by_lifetime_ms[0] += len(ttls_ms)
+                counters.by_lifetime_ms[0] += len(ttls_ms)
             else:
-                tally.by_lifetime_ms.update(1 << (each.bit_length() - 1) for each in ttls_ms)
-            tally.kept += len(live) - len(wanted) + answer.conflicts
-            tally.expired += len(part) - len(live)
-            tally.rejected += len(answer.failures)
-            for failure in answer.failures[: REJECTIONS_NAMED - len(tally.first_rejections)]:
-                tally.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
+                counters.by_lifetime_ms.update(1 << (each.bit_length() - 1) for each in ttls_ms)
+            counters.kept += len(live) - len(wanted) + answer.conflicts
+            counters.expired += len(part) - len(live)
+            counters.rejected += len(answer.failures)
+            for failure in answer.failures[: REJECTIONS_NAMED - len(counters.first_rejections)]:
+                counters.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
 
     def _send(self, records: Sequence[BackupRecord]) -> RestoreRecordsResponse:
         """Send records, and retry each rejected one alone: the records before it may have had too many entries."""

@@ -47,7 +47,7 @@ from .contents import (
     encode_chunk,
 )
 from .continuous.series import PointFile, newest_point_after, newest_points
-from .continuous.whole_instants import begin_whole_instant, is_of_standby
+from .continuous.whole_instants import begin_whole_snapshot, is_of_standby
 from .destination import BackupDestination, BackupFiles
 from .errors import (
     BackupDamaged,
@@ -60,7 +60,7 @@ from .errors import (
     RestoreUnfinished,
     WrongBackupKey,
 )
-from .instants import LEASE_S, LeasedInstant, begin_instant, records_in_page
+from .instants import LEASE_S, LeasedSnapshot, begin_snapshot, records_in_page
 from .origins import continued_origin
 from .restored_quotas import present_quotas
 from .workers import BackupEvents, SegmentWorkers
@@ -189,7 +189,7 @@ def resumable(client: Client, destination: BackupDestination, note: Callable[[st
         note(f"warning: nothing to resume: {newest.id}/{PROGRESS} does not fit its backup")
         return None
     try:
-        LeasedInstant(client, saved.instant).keep()
+        LeasedSnapshot(client, saved.instant).keep()
     except RingholdError as error:
         if error.reason != Reason.INSTANT_LOST:
             raise
@@ -252,7 +252,7 @@ def begin_backup(
         files.write_document(BEGUN, manifest)
         files.write_document(PROGRESS, saved)
     except (BackupError, RingholdError, KeyboardInterrupt):
-        LeasedInstant(client, begun.instant).end()
+        LeasedSnapshot(client, begun.instant).end()
         if options.begins_journal:
             with suppress(RingholdError):  # its lease ends it
                 client.admin.backups.end_journal(begun.instant)
@@ -269,21 +269,21 @@ def point_before(destination: BackupDestination, earlier: PointFile | None, tag:
 
 def instant_for(client: Client, options: BackupOptions, note: Callable[[str], object]) -> BeginInstantResponse:
     if options.begins_journal:
-        return begin_instant(client, begins_journal=True)
+        return begin_snapshot(client, begins_journal=True)
     try:
-        return begin_whole_instant(client, note)
+        return begin_whole_snapshot(client, note)
     except RingholdError as error:
         if error.reason != Reason.POINT_INCOMPLETE:
             raise
         if not options.during_restore:
             raise RestoreUnfinished(f"{error.message}; or add --during-restore to back up what is there") from error
         note(f"warning: {error.message}")
-    return begin_instant(client)
+    return begin_snapshot(client)
 
 
 def unfinished_restores(client: Client, begun: BeginInstantResponse) -> list[str]:
     """A message for each restore because of which the snapshot may lack records. `to_prefix` ones don't count."""
-    instant = LeasedInstant(client, begun.instant)
+    instant = LeasedSnapshot(client, begun.instant)
     problems = []
 
     def look_in(partition: int) -> None:
@@ -378,7 +378,7 @@ class BackupWriter:
         self._saved = saved
         self._workers = workers
         self._events = events
-        self._instant = LeasedInstant(client, saved.instant)
+        self._instant = LeasedSnapshot(client, saved.instant)
         self._files: BackupFiles = destination.backup(saved.inventory.manifest.id)
         self._parent: BackupChain | None = None
         self._read = [each.records for each in saved.positions]

@@ -21,7 +21,7 @@ BEGIN_TIMEOUT_S = 120.0
 """A snapshot takes three commits in a row if they are slow, and the attempts of the call must grow to that time."""
 
 
-def begin_instant(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:
+def begin_snapshot(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:
     """Take a consistent snapshot of the cluster. Raises RingholdError."""
     return client.admin.backups.begin(LEASE_S, begins_journal=begins_journal, timeout=BEGIN_TIMEOUT_S)
 
@@ -49,7 +49,7 @@ def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
     return records
 
 
-class LeasedInstant:
+class LeasedSnapshot:
     """Reads and renews the snapshot that `token` names. Threads can share it. Its methods raise RingholdError."""
 
     def __init__(self, client: Client, token: bytes) -> None:

@@ -17,7 +17,7 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 
-class Patience:
+class Retrier:
     """Retries calls with exponential backoff. Threads can share it, but only its creator's thread calls `note`."""
 
     def __init__(self, retry_for_s: float, note: Callable[[str], object]) -> None:

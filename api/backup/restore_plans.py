@@ -30,9 +30,9 @@ from .continuous.series import point_named
 from .continuous.states import chain_at, chain_to, note_later_points
 from .destination import BackupDestination
 from .errors import RestoreRefused
-from .patience import Patience
 from .restore_options import RestoreOptions, check_options
 from .restored_access import missing_access
+from .retrier import Retrier
 from .saved_positions import count_records, has_records
 from .selection import RestoreSelection, missing_among
 from .workers import BackupEvents
@@ -94,7 +94,7 @@ class RestorePlanner:
         self._client = client
         self._options = options
         self._events = events
-        self._patience = Patience(options.retry_for_s, events.note)
+        self._retrier = Retrier(options.retry_for_s, events.note)
         self._prefix = to_bytes("prefix", options.prefix)
         self._to_prefix = to_bytes("to_prefix", options.to_prefix)
         self._target = self._to_prefix or self._prefix
@@ -104,7 +104,7 @@ class RestorePlanner:
     def plan(self, destination: BackupDestination) -> RestorePlan:
         client = self._client
         options = self._options
-        call = self._patience.call
+        call = self._retrier.call
         caller = self._check_caller()
         level = self._check_cluster()
         saved = self._saved_position()
@@ -183,14 +183,14 @@ class RestorePlanner:
 
     def _check_caller(self) -> str:
         """Check for the admin permission, and return the user. The nodes would check only after `overwrite` deletes."""
-        caller = self._patience.call(self._client.whoami)
+        caller = self._retrier.call(self._client.whoami)
         if caller.user and all(grant.right is not Right.ADMIN for grant in caller.grants):
             raise RestoreRefused(f"a restore needs the admin permission, which user {caller.user} does not have")
         return caller.user
 
     def _check_cluster(self) -> int:
         """Check that the cluster can take a restore now, and return its feature level."""
-        status = self._patience.call(self._client.admin.status)
+        status = self._retrier.call(self._client.admin.status)
         if status.feature_level < BACKUPS_LEVEL:
             raise RestoreRefused(f"a restore needs feature level {BACKUPS_LEVEL}: run `ringhold cluster upgrade`")
         for problem in status.problems:
@@ -207,7 +207,7 @@ class RestorePlanner:
         if options.overwrite and not options.resume:
             return None
         key = position_key(self._target)
-        record = self._patience.call(lambda: self._client.get(key, default=None))
+        record = self._retrier.call(lambda: self._client.get(key, default=None))
         if record is None:
             if options.resume:
                 self._events.note("nothing to resume")
@@ -322,7 +322,7 @@ class RestorePlanner:
             for batch in selection.batches(self._noting_positions(archived)):
                 live = wanted = selection.to_write(segment, batch)
                 if position.only_missing:
-                    wanted = self._patience.call(missing_among, self._client, live)
+                    wanted = self._retrier.call(missing_among, self._client, live)
                 survey.expired += len(batch) - len(live)
                 survey.present += len(live) - len(wanted)
                 survey.wanted += len(wanted)
@@ -333,7 +333,7 @@ class RestorePlanner:
                     self._check_values_are_free(name, unique_values.get(name, {}))
                 if self._to_prefix:
                     self._warn_of_copies(selection, batch)
-        self._patience.call(limit_check.ask, self._client)
+        self._retrier.call(limit_check.ask, self._client)
         return survey
 
     def _noting_positions(self, records: Iterator[ArchivedRecord]) -> Iterator[ArchivedRecord]:
@@ -345,7 +345,7 @@ class RestorePlanner:
             yield record
 
     def _check_values_are_free(self, index: str, keys_by_value: dict[bytes, bytes]) -> None:
-        for key, holder in holders_of(self._client, self._patience, index, keys_by_value):
+        for key, holder in holders_of(self._client, self._retrier, index, keys_by_value):
             if not self._stays(holder):
                 continue
             problem = (

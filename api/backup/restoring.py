@@ -26,11 +26,11 @@ from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
 from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
 from .index_creation import create_archived_index
-from .patience import Patience
-from .pins import Pin, check_not_pruned
+from .pins import ChainPin, check_not_pruned
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
 from .restored_quotas import change_quota, own_quotas_text, plan_quotas, present_quotas
+from .retrier import Retrier
 from .saved_positions import PositionRecord, count_records, delete_records
 from .selection import size_of
 from .workers import BackupEvents, SegmentWorkers
@@ -72,24 +72,24 @@ class BackupRestorer:
         self._client = client
         self._plan = plan
         self._events = events
-        self._patience = Patience(plan.options.retry_for_s, events.note)
-        self._writer = BatchWriter(client=client, plan=plan, patience=self._patience)
+        self._retrier = Retrier(plan.options.retry_for_s, events.note)
+        self._writer = BatchWriter(client=client, plan=plan, retrier=self._retrier)
         self._record = PositionRecord(client, plan.selection.target)
         self._position = plan.position
         self._lock = Lock()
         """Guards `_position`, which several threads advance."""
         # Every attempt has the same owner, so that the last one releases the pins of all.
-        cluster_id = self._patience.call(client.admin.topology).cluster_id
+        cluster_id = self._retrier.call(client.admin.topology).cluster_id
         owner = sha256(cluster_id.encode() + self._record.key).hexdigest()[:16]
-        self._pin = Pin([each.files for each in plan.chain.links], owner)
+        self._pin = ChainPin([each.files for each in plan.chain.links], owner)
         self._save_at = 0.0
         self._began_s = time.time()  # TTLs also run while this machine sleeps
 
     def run(self) -> RestoreCounts:
         admin = self._client.admin
         plan = self._plan
-        call = self._patience.call
-        tally = self._writer.tally
+        call = self._retrier.call
+        counters = self._writer.counters
         self._check_plan_holds()
         self._pin_backups()
         if plan.options.overwrite and not plan.is_resumed:
@@ -103,7 +103,7 @@ class BackupRestorer:
         # What earlier attempts wrote may have been deleted since. Such a key must not get its version a second time.
         self._end_skipped_versions()
         self._in_threads(self._write_again, range(min(plan.position.next_segment, len(plan.chain.inventory.segments))))
-        assert tally.total == plan.survey.total, "a record of the backup was not counted once"
+        assert counters.total == plan.survey.total, "a record of the backup was not counted once"
         failed_indexes = self._wait_for_indexes()
         for first in range(0, len(plan.access), OPERATIONS_MAX):
             call(admin.change_access, *plan.access[first : first + OPERATIONS_MAX])
@@ -111,20 +111,20 @@ class BackupRestorer:
         self._add_quotas()
         call(self._record.remove)
         self._pin.release()
-        for rejection in tally.first_rejections:
+        for rejection in counters.first_rejections:
             self._events.note(rejection)
-        renumbered = min(tally.records, plan.position.renumbered + tally.renumbered)
+        renumbered = min(counters.records, plan.position.renumbered + counters.renumbered)
         counts = RestoreCounts(
             manifest=plan.chain.inventory.manifest,
-            records=tally.records,
-            renumbered=tally.records if plan.selection.to_prefix else renumbered,
-            kept=tally.kept,
-            rejected=tally.rejected,
+            records=counters.records,
+            renumbered=counters.records if plan.selection.to_prefix else renumbered,
+            kept=counters.kept,
+            rejected=counters.rejected,
             indexes=len(plan.indexes) - len(failed_indexes),
             users=sum(isinstance(each, User) for each in plan.access),
         )
-        counts.with_ttl = tally.with_ttl
-        counts.expired = tally.expired
+        counts.with_ttl = counters.with_ttl
+        counts.expired = counters.expired
         counts.vanished = vanished
         counts.failed_indexes = failed_indexes
         return counts
@@ -132,7 +132,7 @@ class BackupRestorer:
     def _check_plan_holds(self) -> None:
         """Wait for dropped indexes to free their names, and check that no index has changed since the plan."""
         while True:
-            declared = self._patience.call(self._client.list_indexes)
+            declared = self._retrier.call(self._client.list_indexes)
             if all(each.state != "DROPPING" for each in declared):
                 break
             self._events.progress("waiting for dropped indexes", 0, 0)
@@ -158,7 +158,7 @@ class BackupRestorer:
             self._plan.chain.unpin()
 
     def _delete(self) -> None:
-        call = self._patience.call
+        call = self._retrier.call
         self._events.progress("deleting", 0, self._plan.deleted)
         # In an unused cluster, an early position would take the version 1 from a record of the backup.
         if self._plan.deleted or call(self._client.exists, self._record.key):
@@ -170,7 +170,7 @@ class BackupRestorer:
 
     def _end_skipped_versions(self) -> None:
         """Close the skipped versions. A later restore of this backup must not give a deleted key its version again."""
-        self._patience.call(self._client.admin.backups.prepare_restore, [0])
+        self._retrier.call(self._client.admin.backups.prepare_restore, [0])
 
     def _early_indexes(self) -> list[ArchivedIndex]:
         names = {*self._position.new_indexes} - self._plan.unfit_indexes
@@ -179,20 +179,20 @@ class BackupRestorer:
     def _declare_indexes(self) -> None:
         """Declare the indexes that all records fit. An index that exists before its records needs no build."""
         for name in sorted(self._plan.unfit_indexes.intersection(self._position.new_indexes)):
-            self._patience.call(self._client.drop_index, name)  # an earlier attempt may have created it
+            self._retrier.call(self._client.drop_index, name)  # an earlier attempt may have created it
         for index in self._early_indexes():
             # The present records get their unique values first. Otherwise a restored one could fail the build.
             # If the index fails for another reason, `_wait_for_indexes` tries again and reports it.
             self._create(index, wait=index.unique)
 
     def _create(self, index: ArchivedIndex, *, wait: bool) -> RingholdError | None:
-        return self._patience.call(create_archived_index, self._client, index, rules=self._rules_of(index), wait=wait)
+        return self._retrier.call(create_archived_index, self._client, index, rules=self._rules_of(index), wait=wait)
 
     def _rules_of(self, index: ArchivedIndex) -> int:
         """The rules for an index. One that the cluster has keeps its own, which may be later, as after a rebuild."""
         if not why_outdated(definition_of(index)):  # saves listing a thousand indexes for each of them
             return index.rules
-        for present in self._patience.call(self._client.list_indexes):
+        for present in self._retrier.call(self._client.list_indexes):
             if present.name == index.name and stands_for(present, index):
                 return present.rules
         return index.rules
@@ -201,7 +201,7 @@ class BackupRestorer:
         """Build all indexes, and return the failures for `RestoreCounts.failed_indexes`."""
         failed = {}
         for index in self._plan.indexes:
-            self._events.progress("indexing", self._writer.tally.total, self._plan.survey.total)
+            self._events.progress("indexing", self._writer.counters.total, self._plan.survey.total)
             error = self._create(index, wait=True)
             if error is None:
                 continue
@@ -225,12 +225,12 @@ class BackupRestorer:
         if error.reason == Reason.INDEX_NOT_READY:
             return True
         # An explicit entry under its name has failed it there, and keeps it from being declared here.
-        is_declared = any(each.name == index.name for each in self._patience.call(self._client.list_indexes))
+        is_declared = any(each.name == index.name for each in self._retrier.call(self._client.list_indexes))
         list_names = partial(names_with_entries, sender_of(self._client))
-        return not is_declared and index.name in self._patience.call(list_names)
+        return not is_declared and index.name in self._retrier.call(list_names)
 
     def _explain_failure(self, index: ArchivedIndex, error: RingholdError) -> str:
-        declared = self._patience.call(self._client.list_indexes)
+        declared = self._retrier.call(self._client.list_indexes)
         if any(each.name == index.name and not stands_for(each, index) for each in declared):
             return (
                 f"index {index.name!r} got another definition during the restore: unless that was intended, drop it "
@@ -245,20 +245,20 @@ class BackupRestorer:
         archived = self._plan.chain.inventory.access.quotas
         if not archived or self._plan.selection.target:
             return
-        plan = plan_quotas(archived, self._patience.call(present_quotas, self._client), frozenset())
+        plan = plan_quotas(archived, self._retrier.call(present_quotas, self._client), frozenset())
         if plan.own:
             self._events.note(f"warning: {own_quotas_text(plan)}")
         for prefix, bytes_max in plan.changes.items():
-            problem = self._patience.call(change_quota, self._client, prefix, bytes_max)
+            problem = self._retrier.call(change_quota, self._client, prefix, bytes_max)
             self._events.note(f"warning: {problem}" if problem else f"restored the quota of {format_key(prefix)}")
 
     def _count_vanished(self) -> int:
         """A lower bound for the restored records deleted since. Other records under the prefix can hide a deletion."""
-        tally = self._writer.tally
-        self._events.progress("counting", tally.total, self._plan.survey.total)
-        present = self._patience.call(count_records, self._client, self._plan.selection.target)
+        counters = self._writer.counters
+        self._events.progress("counting", counters.total, self._plan.survey.total)
+        present = self._retrier.call(count_records, self._client, self._plan.selection.target)
         duration_ms = 1000 * (time.time() - self._began_s)
-        return max(0, tally.lasting(duration_ms + CLOCK_SKEW_MS_MAX) - present)
+        return max(0, counters.lasting(duration_ms + CLOCK_SKEW_MS_MAX) - present)
 
     def _in_threads(self, work: Callable[[int, SegmentWorkers], None], segments: Iterable[int]) -> None:
         workers = SegmentWorkers(self._plan.options.bytes_per_s_max)
@@ -279,14 +279,14 @@ class BackupRestorer:
             yield segment
 
     def _tick(self) -> None:
-        self._events.progress("restoring", self._writer.tally.total, self._plan.survey.total)
-        self._patience.report()
+        self._events.progress("restoring", self._writer.counters.total, self._plan.survey.total)
+        self._retrier.report()
         self._pin.keep()
         if time.monotonic() >= self._save_at:
-            self._patience.call(self._save_position)
+            self._retrier.call(self._save_position)
 
     def _save_position(self) -> None:
-        self._record.save(self._position.renumbering(self._writer.tally.renumbered))
+        self._record.save(self._position.renumbering(self._writer.counters.renumbered))
         self._save_at = time.monotonic() + SAVE_POSITION_S
 
     def _write_rest(self, segment: int, workers: SegmentWorkers) -> None:

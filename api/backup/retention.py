@@ -24,7 +24,7 @@ from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged, BackupError, BackupTooNew, InvalidBackupOptions, WrongBackupKey
 from .origins import is_of_other_cluster
 from .pins import PIN_LEASE_S
-from .workers import BackupEvents, side_by_side
+from .workers import BackupEvents, parallel_map
 
 ABANDONED_AFTER = timedelta(hours=1)
 """A running backup writes a file every few seconds. The rest is room for clocks that differ."""
@@ -64,7 +64,7 @@ class ListedBackup:
 def list_backups(destination: BackupDestination) -> list[ListedBackup]:
     """Return all backups, oldest first. Raises DestinationFailed."""
     listed: dict[str, ListedBackup] = {}
-    for backup in filter(None, side_by_side(describe_backup, destination.backups())):
+    for backup in filter(None, parallel_map(describe_backup, destination.backups())):
         listed[backup.id] = backup
         parent = backup.manifest.parent if backup.manifest and backup.state is BackupState.COMPLETE else None
         if parent is not None and (parent not in listed or listed[parent].state is not BackupState.COMPLETE):
@@ -216,7 +216,7 @@ def exempt_among(
 
 
 def pinned_among(destination: BackupDestination, backups: Sequence[ListedBackup], expired_s: float) -> set[str]:
-    times = side_by_side(lambda each: destination.backup(each.id).pinned_s(), backups)
+    times = parallel_map(lambda each: destination.backup(each.id).pinned_s(), backups)
     return {each.id for each, pinned_s in zip(backups, times, strict=True) if pinned_s > expired_s}
 
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from .._internal.host.durability import make_folder, sync_folder, write_durably
+from .._internal.host.durability import make_directory, sync_directory, write_durably
 from .errors import BackupDamaged, DestinationFailed
 
 
@@ -108,7 +108,7 @@ class FolderStore:
         path = self._path / name
         self._refuse_link(name.partition("/")[0])
         with failing_as("write", path):
-            make_folder(path.parent)
+            make_directory(path.parent)
             write_durably(path, content)
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
@@ -117,7 +117,7 @@ class FolderStore:
         with failing_as("remove files in", path), suppress(FileNotFoundError):
             for name in names:
                 (path / name).unlink(missing_ok=True)
-            sync_folder(path)
+            sync_directory(path)
             if not any(path.iterdir()):
                 path.rmdir()
 

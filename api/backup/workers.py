@@ -46,7 +46,7 @@ def pause_work(seconds: float) -> None:
         raise WorkAbandoned
 
 
-def side_by_side(request: Callable[[Piece], Result], pieces: Iterable[Piece]) -> Iterator[Result]:
+def parallel_map(request: Callable[[Piece], Result], pieces: Iterable[Piece]) -> Iterator[Result]:
     """A `map` that works ahead in threads. An error is raised in the place of its result."""
     is_abandoned = Event()
     running: deque[Future[Result]] = deque()

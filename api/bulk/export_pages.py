@@ -45,13 +45,13 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
     yield from segment_pages(scan, position)
 
 
-def instant_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
+def snapshot_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
     """The `segment_pages` with start <= key < end from the snapshot of `position`, or from a new one."""
-    from ..backup.continuous.whole_instants import begin_whole_instant
-    from ..backup.instants import LeasedInstant, records_in_page
+    from ..backup.continuous.whole_instants import begin_whole_snapshot
+    from ..backup.instants import LeasedSnapshot, records_in_page
 
-    position.instant = position.instant or begin_whole_instant(client).instant
-    instant = LeasedInstant(client, position.instant)
+    position.instant = position.instant or begin_whole_snapshot(client).instant
+    instant = LeasedSnapshot(client, position.instant)
 
     def pages(number: int, first: bytes) -> Iterator[list[Record]]:
         # Pages begin after a key, so this takes one that is a little below the first.

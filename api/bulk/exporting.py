@@ -10,14 +10,14 @@ from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
 from .._internal.arguments import Text, to_bytes
 from .._internal.host import system
-from .._internal.host.durability import sync_folder
+from .._internal.host.durability import sync_directory
 from .._internal.keys import prefix_end
 from ..client import Client, Record
 from ..errors import Reason, RingholdError
 from ..limits import MIB
 from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
 from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions
-from .export_pages import instant_pages, live_pages
+from .export_pages import live_pages, snapshot_pages
 from .formats import EXPORT_FORMATS, PARTIAL_SUFFIX, STANDARD_STREAM, Format, format_of
 from .record_fields import CSV_HEADER, csv_lines, json_lines, json_lines_for_terminal
 
@@ -82,7 +82,7 @@ def export_file(
 
     def pages() -> Generator[list[Record], None, None]:
         on_progress(counts())
-        read = instant_pages if consistent else live_pages
+        read = snapshot_pages if consistent else live_pages
         with closing(read(client, start, end, position)) as scanned:
             for page in scanned:
                 on_progress(counts())
@@ -254,7 +254,7 @@ class ExportFile:
         self._is_finished = True
         if complete != self._partial_path:
             self._partial_path.unlink()
-        sync_folder(self._path.parent)
+        sync_directory(self._path.parent)
 
 
 def sync(file: BinaryIO) -> None:

@@ -41,7 +41,7 @@ CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2
 """The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
 
 
-class Program:
+class CommandLine:
     """The `ringhold` command line: the client commands, followed in the help by `further` ones."""
 
     def __init__(self, *further: typer.Typer) -> None:

@@ -224,9 +224,9 @@ class TransactionResult(Generic[Value]):
 
     def __bool__(self) -> bool:
         if not self.succeeded:
-            from .._internal.program_warnings import warn_program  # a program without warnings starts faster
+            from .._internal.program_warnings import warn_application  # a program without warnings starts faster
 
-            warn_program("a TransactionResult is true even if a comparison failed: test its `succeeded`")
+            warn_application("a TransactionResult is true even if a comparison failed: test its `succeeded`")
         return True
 
 

@@ -25,10 +25,10 @@ from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partiti
 from ..backups.last_backup import reported_points
 from ..raft.configuration import is_quorum
 from ..rebalance.healer import encode_healing
-from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, excused
+from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
-from .copy_status import encode_copy, reported_copies, stall_text
+from .copy_status import encode_transfer, reported_transfers, stall_text
 from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
@@ -180,7 +180,7 @@ class ClusterReport:
     @cached_property
     def copies(self) -> Mapping[tuple[str, int], CopyState]:
         """The snapshots that nodes receive or wait for, by (node id, group)."""
-        return reported_copies(self.topology, self.descriptions)
+        return reported_transfers(self.topology, self.descriptions)
 
     def voters_of(self, group: int) -> Sequence[str]:
         """The nodes with a voter of the group."""
@@ -360,7 +360,7 @@ def transfer_problems(report: ClusterReport) -> Iterator[Problem]:
     stalled = [(node, copy) for (node, _), copy in report.copies.items() if copy.is_stalled]
     if stalled:
         health = DEGRADED if any(node in report.voters_of(copy.group) for node, copy in stalled) else HEALTHY
-        texts = [stall_text(encode_copy(report.topology, node, copy)) for node, copy in stalled]
+        texts = [stall_text(encode_transfer(report.topology, node, copy)) for node, copy in stalled]
         are = counted(stalled, "copy is", "copies are")
         yield health, "COPY_STALLED", f"{are} stalled: {listed(texts, STALLS_SHOWN_MAX)}"
 
@@ -538,7 +538,7 @@ def describe_healing(
     silent = [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id not in descriptions]
     dead = [node for node in silent if node.id not in members or not members[node.id].is_reachable]
     dead += [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id in stalled]
-    waits, others = excused(topology, dead)
+    waits, others = split_off_excused(topology, dead)
     reported = reported_healing(descriptions)
     if reported is None:
         if others:

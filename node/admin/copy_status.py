@@ -7,7 +7,9 @@ from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 
 
-def reported_copies(topology: Topology, descriptions: Mapping[str, DescribeReply]) -> dict[tuple[str, int], CopyState]:
+def reported_transfers(
+    topology: Topology, descriptions: Mapping[str, DescribeReply]
+) -> dict[tuple[str, int], CopyState]:
     """All transfers by (target node id, group): the stalled ones first, then the running ones."""
     groups = set(topology.groups)  # a faulty member must not make the status fail (P11)
     copies = [(node, copy) for node, each in descriptions.items() for copy in each.copies if copy.group in groups]
@@ -15,7 +17,7 @@ def reported_copies(topology: Topology, descriptions: Mapping[str, DescribeReply
     return {(node, copy.group): copy for node, copy in copies}
 
 
-def encode_copy(topology: Topology, target_id: str, copy: CopyState) -> cluster_pb2.ReplicaCopy:
+def encode_transfer(topology: Topology, target_id: str, copy: CopyState) -> cluster_pb2.ReplicaCopy:
     return cluster_pb2.ReplicaCopy(
         partition=None if copy.group == SYSTEM_GROUP else partition_of_group(copy.group),
         target=node_name(topology, target_id),

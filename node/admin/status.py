@@ -21,7 +21,7 @@ from ..router.scatter import ask_nodes
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health
-from .copy_status import encode_copy, node_name
+from .copy_status import encode_transfer, node_name
 from .waiting_transactions import encode_transactions
 
 DESCRIBE_S_MAX = 1.0
@@ -158,7 +158,7 @@ class ClusterStatusCollector:
             replication_factor=topology.replication_factor,
             is_settled=topology.is_settled and all(d.topology_epoch <= topology.epoch for d in descriptions.values()),
             moves=describe_moves(placements, report.copies),
-            copies=[encode_copy(topology, target, copy) for (target, _), copy in report.copies.items()],
+            copies=[encode_transfer(topology, target, copy) for (target, _), copy in report.copies.items()],
             health=health,
             problems=problems,
             effective_replication_factor=min(report.working_replicas),

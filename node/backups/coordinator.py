@@ -35,7 +35,7 @@ COMMITS_PER_HOLD = 3
 
 
 @dataclass(frozen=True, slots=True)
-class WantedInstant:
+class WantedSnapshot:
     """A request for a snapshot, or for a restore point if `kept_from` has a journal interval for each group.
 
     For a restore point, `id` is the journal's. Otherwise it is the request's, to which each attempt adds random bytes.
@@ -69,7 +69,7 @@ def journal_lost(group: int) -> RingholdError:
     return error_for(Reason.JOURNAL_LOST, message, {"partition": str(partition)})
 
 
-class InstantCoordinator:
+class SnapshotCoordinator:
     """Takes and ends snapshots, and logs commands in all partitions. Its methods raise RingholdError."""
 
     def __init__(self, *, context: NodeContext, peers: BackupPeers, hold_s_max: float) -> None:
@@ -79,7 +79,7 @@ class InstantCoordinator:
         self._commit_s = 0.0
         """How long the slowest leader took for the last barriers. The next snapshot starts from this estimate."""
 
-    async def begin(self, wanted: WantedInstant, deadline: float) -> BeginInstantResponse:
+    async def begin(self, wanted: WantedSnapshot, deadline: float) -> BeginInstantResponse:
         """Take a snapshot. The markers of an attempt replace those of earlier ones. If all fail, they are removed."""
         context, failures = self._context, 0
         attempted: list[bytes] = []
@@ -126,7 +126,7 @@ class InstantCoordinator:
         """The groups of all partitions, in their order."""
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
-    async def _clean_up(self, instants: Sequence[bytes], wanted: WantedInstant) -> None:
+    async def _clean_up(self, instants: Sequence[bytes], wanted: WantedSnapshot) -> None:
         deadline = self._context.clock.now() + CLEANUP_S_MAX + COMMITS_PER_HOLD * self._commit_s
 
         async def log(command: BackupCommand) -> None:
@@ -157,7 +157,7 @@ class InstantCoordinator:
         await for_groups(sample, lambda group: self._peers.ask_leader(group, instant, deadline, barrier))
         self._commit_s = self._context.clock.now() - began
 
-    async def _find_leaders(self, instant: bytes, wanted: WantedInstant, deadline: float) -> dict[str, list[int]]:
+    async def _find_leaders(self, instant: bytes, wanted: WantedSnapshot, deadline: float) -> dict[str, list[int]]:
         """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
         groups = [SYSTEM_GROUP, *self.partitions]
         answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, instant, deadline))
@@ -217,7 +217,7 @@ class InstantCoordinator:
         instant: bytes,
         led: Mapping[str, Sequence[int]],
         holds: Mapping[str, HoldReply],
-        wanted: WantedInstant,
+        wanted: WantedSnapshot,
         deadline: float,
     ) -> BeginInstantResponse:
         """End the holds with markers. Raises PEER_ERRORS unless all of them are committed."""

@@ -29,7 +29,7 @@ READERS_MAX = 16
 """Pages that a node reads at a time. They share one throttle, so more would only wait for longer."""
 
 
-class InstantPages:
+class BackupPageReader:
     """Reads pages within the rate limit of snapshot transfers, and slows down if commands suffer."""
 
     def __init__(self, *, context: NodeContext, replica_set: ReplicaSet, pacer: Pacer) -> None:

@@ -33,9 +33,9 @@ from ..statemachine.backup_commands import (
 )
 from ..statemachine.levels import not_enabled
 from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
-from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
+from .coordinator import SnapshotCoordinator, WantedSnapshot, journal_lost, keeps_interval
 from .leader import BackupLeader
-from .pages import InstantPages
+from .pages import BackupPageReader
 from .restoring import Restoring
 from .unfinished import has_unfinished_restore
 
@@ -59,13 +59,13 @@ class BackupService:
         self._gateway = gateway
         self._router = router = gateway.router
         leader = BackupLeader(context, replication)
-        pages = InstantPages(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
+        pages = BackupPageReader(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
         self._pages = pages
         self._peers = BackupPeers(
             router,
             {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
         )
-        self._coordinator = InstantCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
+        self._coordinator = SnapshotCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
         self.modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
         self._restoring = Restoring(submitter=gateway.submitter, limits=context.settings.limits, rng=context.rng)
 
@@ -88,7 +88,7 @@ class BackupService:
                 f"the request_id of a snapshot must have {REQUEST_BYTES} bytes, not {len(request.request_id)}"
             )
         self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.begins_journal else BACKUPS_LEVEL)
-        wanted = WantedInstant(request.request_id, lease_ms, request.begins_journal)
+        wanted = WantedSnapshot(request.request_id, lease_ms, request.begins_journal)
         begun = await self._coordinator.begin(wanted, deadline)
         if (refusal := refusal_of(begun)) is None:
             return begun
@@ -105,7 +105,7 @@ class BackupService:
                 f"kept_from has an interval for each of {partitions} partitions, not {len(request.kept_from)}"
             )
         kept_from = dict(zip(self._coordinator.partitions, request.kept_from, strict=True))
-        wanted = WantedInstant(check_instant(request.journal), lease_ms, kept_from=kept_from)
+        wanted = WantedSnapshot(check_instant(request.journal), lease_ms, kept_from=kept_from)
         return pb2.TakePointResponse(point=await self._coordinator.begin(wanted, deadline))
 
     async def read(self, request: pb2.ReadInstantRequest, deadline: float) -> pb2.ReadInstantResponse:
@@ -299,7 +299,7 @@ class ClusterModes:
     interrupted change is completed by its repetition, or by the next change.
     """
 
-    def __init__(self, *, peers: BackupPeers, coordinator: InstantCoordinator) -> None:
+    def __init__(self, *, peers: BackupPeers, coordinator: SnapshotCoordinator) -> None:
         self._peers = peers
         self._coordinator = coordinator
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import closing
 from typing import Any, Self, TypeAlias
 
-from ...api._internal.host.durability import make_folder
+from ...api._internal.host.durability import make_directory
 from ...api._internal.wire.addresses import parse_address
 from ...api.cli.errors import CommandFailed
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
@@ -122,7 +122,7 @@ class NodeProcesses:
                 process.send_signal(number)
 
     async def _start(self, node: LocalNode) -> None:
-        make_folder(node.data_dir)
+        make_directory(node.data_dir)
         process = await asyncio.create_subprocess_exec(
             *serve_command(node, self._nodes, self._secret_file),
             *self._arguments,

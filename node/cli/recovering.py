@@ -17,10 +17,10 @@ from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
 from ...ring.topology import group_of_partition
-from ..datadir.process_folders import member_folders
+from ..datadir.process_folders import member_directories
 from ..quorum_recovery.application import apply_plan, is_plan_pending
 from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
-from ..quorum_recovery.inspection import StoppedNode, UnusableFolder, open_stopped_node
+from ..quorum_recovery.inspection import StoppedNode, UnusableDirectory, open_stopped_node
 from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..quorum_recovery.reports import NodeReport
@@ -46,7 +46,7 @@ def locked_nodes(folders: Sequence[Path]) -> Iterator[list[StoppedNode]]:
     try:
         with ExitStack() as stack:
             yield [stack.enter_context(open_stopped_node(folder)) for folder in folders]
-    except (UnusableFolder, FolderError, EngineFailed, RecoveryRefused) as error:
+    except (UnusableDirectory, FolderError, EngineFailed, RecoveryRefused) as error:
         raise CommandFailed(str(error)) from error
     except OSError as error:
         raise CommandFailed(f"can't open {error.filename or 'a data directory'}: {error.strerror}") from error
@@ -56,7 +56,7 @@ def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:
     """Add the directories of all processes under each one, because an omitted node counts as lost."""
     given = {path.resolve() for path in data_dirs}
     try:
-        found = [(path, folder) for path in data_dirs for folder in member_folders(path)]
+        found = [(path, folder) for path in data_dirs for folder in member_directories(path)]
     except FolderError as error:
         raise CommandFailed(str(error)) from error
     return [folder for path, folder in found if folder == path or folder.resolve() not in given]

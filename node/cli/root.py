@@ -1,6 +1,6 @@
 """The one `ringhold` program: the commands of a client, and those that run a node or work on its files."""
 
-from ...api.cli.program import Program
+from ...api.cli.program import CommandLine
 from .commands import certs, config, dev, doctor, recover, serve, upgrade
 
-PROGRAM = Program(serve.app, config.app, doctor.app, certs.app, dev.app, recover.app, upgrade.app)
+PROGRAM = CommandLine(serve.app, config.app, doctor.app, certs.app, dev.app, recover.app, upgrade.app)

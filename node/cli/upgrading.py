@@ -26,9 +26,9 @@ from ...api.cli.output import (
     tab_separated,
 )
 from ...api.cli.progress import progress_bar
-from ..datadir.process_folders import further_members, process_folder
+from ..datadir.process_folders import further_members, process_directory
 from ..runtime.descriptors import limit_descriptors
-from ..upgrade.folders import UpgradeFolder, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
+from ..upgrade.folders import UpgradeDirectory, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
 from ..upgrade.old_nodes import open_old_cluster
 from ..upgrade.planning import check_free_space, plan_upgrade
 from ..upgrade.writing import verify_new_files, write_new_files
@@ -128,7 +128,7 @@ class UpgradeDialog:
         show(self.output, result)
 
 
-def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+def upgrade_directories(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
     if is_exchange_due(folders):
         action: UpgradeAction = "none" if all(folder.is_upgraded for folder in folders) else "complete"
         dialog.carry_out(summary_of(action, folders), lambda: exchange_files(folders))
@@ -166,18 +166,18 @@ def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> 
         dialog.carry_out(replace(summary, directories=directories, content=content, warnings=plan.warnings), convert)
 
 
-def revert_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+def revert_directories(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
     for folder in folders:
         if not folder.is_unchanged and not folder.has_old_files:
             raise CommandFailed(f"{folder.path} has no old data to roll back to: {folder.old_files} is missing")
         if further := further_members(folder.path):
-            paths = ", ".join(str(process_folder(folder.path, number)) for number in further)
+            paths = ", ".join(str(process_directory(folder.path, number)) for number in further)
             raise CommandFailed(f"the old data knows no further processes: first move {paths} elsewhere")
     is_clean = all(each.is_unchanged and not (each.old_files.exists() or each.new_files.exists()) for each in folders)
     dialog.carry_out(summary_of("none" if is_clean else "revert", folders), lambda: restore_old_files(folders))
 
 
-def delete_old_files(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
+def delete_old_files(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
     for folder in folders:
         if not folder.is_upgraded:
             raise CommandFailed(f"{folder.path} is not upgraded, so it still needs its old data")
@@ -190,7 +190,7 @@ def delete_old_files(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) ->
     dialog.carry_out(summary_of("none" if is_clean else "delete-old", folders), delete)
 
 
-def summary_of(action: UpgradeAction, folders: Sequence[UpgradeFolder]) -> UpgradeSummary:
+def summary_of(action: UpgradeAction, folders: Sequence[UpgradeDirectory]) -> UpgradeSummary:
     directories = [
         DirectorySummary(str(each.path), each.identity.name, each.identity.engine, each.old_bytes) for each in folders
     ]

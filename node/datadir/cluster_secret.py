@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ...api._internal.host.durability import make_folder, write_durably
+from ...api._internal.host.durability import make_directory, write_durably
 from ...api._internal.host.files import UTF_16_MARKS, plain_utf8
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..runtime.clock import Clock
@@ -102,7 +102,7 @@ def create_cluster_secret(path: Path) -> None:
     if path.exists():
         return
     try:
-        make_folder(path.parent)
+        make_directory(path.parent)
         write_durably(path, secrets.token_hex(32).encode() + b"\n")
     except OSError as error:
         raise ClusterSecretError(f"can't create the cluster secret file {path}: {error.strerror}") from error

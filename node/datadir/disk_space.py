@@ -82,7 +82,7 @@ class Device(Protocol):
         """Does not block the event loop. Raises OSError."""
 
 
-class FolderDevice:
+class DirectoryDevice:
     """The device of a data directory. It is queried in a thread, because a device that hangs may block for long.
 
     The directory has a file that only takes up space, the ballast. It is deleted when other processes have filled the
@@ -139,7 +139,7 @@ class FolderDevice:
             os.close(file)
 
 
-class LocalDirectoryDevice(FolderDevice):
+class LocalDirectoryDevice(DirectoryDevice):
     """The device of a local directory. Its ballast stays small while a full one would exceed the data."""
 
     def _is_small(self) -> bool:
@@ -234,13 +234,13 @@ class Reserve:
 
     def reserve_copy(
         self, expected_bytes: int, *, replaced_bytes: int = 0, file_ratio: float = 1.0, reuses_space: bool = True
-    ) -> "Reservation":
+    ) -> "TransferReservation":
         """Reserve the space for a copy, before it deletes or writes anything. Raises NoRoom.
 
         The sizes are what the new rows, 0 if unknown, and the replaced rows take in this node's engine. `file_ratio` is
         the ratio of that size to the uncompressed one, and `reuses_space` is `Engine.reuses_space_at_once`.
         """
-        return Reservation(
+        return TransferReservation(
             reserve=self,
             expected_bytes=expected_bytes,
             replaced_bytes=replaced_bytes,
@@ -260,7 +260,7 @@ class Reserve:
         return self.is_short != before
 
 
-class Reservation:
+class TransferReservation:
     """The space of one running snapshot transfer (*copy*). It is kept from other copies, but clients come first.
 
     Rows that replace at least as many may go down to the reserve. They are also accepted on a disk that is full

@@ -17,7 +17,7 @@ from xxhash import xxh3_64_hexdigest
 from ...api._internal.host.durability import write_durably
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
-from ..storage.folder_lock import FolderError, FolderLock, folder_error
+from ..storage.folder_lock import DirectoryLock, FolderError, folder_error
 
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1
@@ -87,7 +87,7 @@ def read_identity(folder: Path) -> Identity | None:
         raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
 
 
-class DataFolder:
+class DataDirectory:
     """The directory of one node, created if necessary, and locked until `close`.
 
     Raises FolderError if the directory can't be created, read, written or locked.
@@ -95,7 +95,7 @@ class DataFolder:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._lock = FolderLock(path, LOCK_FILE)
+        self._lock = DirectoryLock(path, LOCK_FILE)
         self._changing = threading.Lock()  # a running node changes the identity from several threads
 
     @property

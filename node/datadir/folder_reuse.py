@@ -8,18 +8,18 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from ...api._internal.host.durability import sync_folder
+from ...api._internal.host.durability import sync_directory
 from ..runtime.events import EventLog
 from ..storage.folder_lock import folder_error
 from ..storage.synced_position import POSITION_FILE
-from .folder import DataFolder, Identity, random_node_id
+from .folder import DataDirectory, Identity, random_node_id
 from .verification import DAMAGE_FILE, LOST_PREFIX
 
 LEFT_PREFIX = "engine.left-"
 
 
-def reuse_folder(
-    folder: DataFolder,
+def reuse_directory(
+    folder: DataDirectory,
     log: EventLog,
     *,
     name: str,
@@ -46,7 +46,7 @@ def reuse_folder(
     return created
 
 
-def archive_engine(folder: DataFolder, removed: Identity) -> None:
+def archive_engine(folder: DataDirectory, removed: Identity) -> None:
     """Rename the engine of the removed node. Deletes engines that were kept earlier. Idempotent. Raises OSError.
 
     Earlier ones are deleted first, because the directory may have had several nodes, and their generations overlap.
@@ -57,13 +57,13 @@ def archive_engine(folder: DataFolder, removed: Identity) -> None:
         folder.engine_path.rename(archived_engine_path(folder, removed))
     (folder.path / POSITION_FILE).unlink(missing_ok=True)
     (folder.path / DAMAGE_FILE).unlink(missing_ok=True)
-    sync_folder(folder.path)
+    sync_directory(folder.path)
 
 
-def archived_engine_path(folder: DataFolder, removed: Identity) -> Path:
+def archived_engine_path(folder: DataDirectory, removed: Identity) -> Path:
     return folder.path / f"{LEFT_PREFIX}{removed.generation}"
 
 
-def delete_matching(folder: DataFolder, prefix: str) -> None:
+def delete_matching(folder: DataDirectory, prefix: str) -> None:
     for path in folder.path.glob(f"{prefix}*"):
         shutil.rmtree(path)

@@ -13,10 +13,10 @@ from .folder import Identity, read_identity
 FOLDER_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
 
 
-def process_folder(data_dir: Path, number: int) -> Path:
+def process_directory(data_dir: Path, number: int) -> Path:
     """The data directory of the process with this number.
 
-    >>> [str(process_folder(Path("data"), number)) for number in (1, 2)]
+    >>> [str(process_directory(Path("data"), number)) for number in (1, 2)]
     ['data', 'data/process-2']
     """
     return data_dir if number == 1 else data_dir / f"process-{number}"
@@ -31,17 +31,17 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
     except OSError as error:
         raise folder_error(data_dir, error) from error
     numbers = sorted(int(name[1]) for name in names if name)
-    folders = {number: process_folder(data_dir, number) for number in numbers}
+    folders = {number: process_directory(data_dir, number) for number in numbers}
     identities = {number: read_identity(folder) for number, folder in folders.items() if folder.is_dir()}
     return {number: each for number, each in identities.items() if each and each.cluster_id and not each.left}
 
 
-def member_folders(data_dir: Path) -> Sequence[Path]:
+def member_directories(data_dir: Path) -> Sequence[Path]:
     """The directories that a data directory stands for in an offline command. Raises FolderError.
 
     It stands for itself, unless only further processes have members.
     """
-    further = [process_folder(data_dir, number) for number in further_members(data_dir)]
+    further = [process_directory(data_dir, number) for number in further_members(data_dir)]
     if not further:
         return [data_dir]
     first = read_identity(data_dir)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ...api._internal.host.durability import make_folder, sync_folder, write_durably
+from ...api._internal.host.durability import make_directory, sync_directory, write_durably
 from ...api._internal.keys import prefix_end
 from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
@@ -38,7 +38,7 @@ from ..storage.synced_position import (
     read_position_file,
     write_position_file,
 )
-from .folder import DataFolder, Identity, cluster_id_mismatch
+from .folder import DataDirectory, Identity, cluster_id_mismatch
 
 DAMAGE_FILE = "engine.damaged"
 """Records that a process found the engine damaged. Its content is a sentence for operators."""
@@ -132,7 +132,7 @@ class EngineOpener:
     directory does. The engine then gets an id of the present generation.
     """
 
-    folder: DataFolder
+    folder: DataDirectory
     identity: Identity
     seeds: Sequence[str]
     open_engine: Callable[[Path], Engine]
@@ -145,7 +145,7 @@ class EngineOpener:
 
         Raises FolderError if no other node has the lost data, and the errors of `open_engine`.
         """
-        synced = read_folder_position(self.folder)
+        synced = read_synced_position(self.folder)
         engine, loss = self._open_and_verify(synced)
         if loss is not None:
             self._replace(engine, loss)
@@ -207,7 +207,7 @@ class EngineOpener:
         archive = None if salvaged.is_empty else self._archive_engine()
         self._position_path.unlink(missing_ok=True)
         (self.folder.path / DAMAGE_FILE).unlink(missing_ok=True)
-        sync_folder(self.folder.path)
+        sync_directory(self.folder.path)
         self._create_position_file()
         if self.identity.formed:
             self._create_rebuilt_engine(loss, salvaged)
@@ -239,7 +239,7 @@ class EngineOpener:
             return None
         archive = self.folder.path / f"{LOST_PREFIX}{self.identity.generation}"
         self.folder.engine_path.rename(archive)
-        sync_folder(self.folder.path)
+        sync_directory(self.folder.path)
         for older in self.folder.path.glob(f"{LOST_PREFIX}*"):
             if older != archive:
                 shutil.rmtree(older)
@@ -247,7 +247,7 @@ class EngineOpener:
 
     def _create_rebuilt_engine(self, loss: EngineLoss, salvaged: SalvageableRecords) -> None:
         """Create the new engine with the known members, so that the node finds the cluster without seeds."""
-        make_folder(self.folder.engine_path)
+        make_directory(self.folder.engine_path)
         identity = self.identity
         record = RebuiltEngine(identity.cluster_id, identity.generation, loss.reason, loss.batches_lost)
         engine = SequencedEngine(self.open_engine(self.folder.engine_path), PositionFile(self._position_path))
@@ -291,7 +291,7 @@ def _is_empty(engine: Engine) -> bool:
         return False
 
 
-def read_folder_position(folder: DataFolder) -> StoredPosition | PositionLost:
+def read_synced_position(folder: DataDirectory) -> StoredPosition | PositionLost:
     """The content of the position file. Raises FolderError."""
     try:
         return read_position_file(folder.path / POSITION_FILE)
@@ -301,7 +301,7 @@ def read_folder_position(folder: DataFolder) -> StoredPosition | PositionLost:
         raise folder_error(folder.path, error) from error
 
 
-def read_damage_note(folder: DataFolder) -> str:
+def read_damage_note(folder: DataDirectory) -> str:
     """The damage that an earlier process found while it ran; empty if there is none. Raises FolderError."""
     try:
         return (folder.path / DAMAGE_FILE).read_text(errors="replace").strip()
@@ -311,7 +311,7 @@ def read_damage_note(folder: DataFolder) -> str:
         raise folder_error(folder.path, error) from error
 
 
-def write_damage_note(folder: DataFolder, engine: Engine) -> None:
+def write_damage_note(folder: DataDirectory, engine: Engine) -> None:
     """If the engine has found its files damaged, record it, so that the next start does not use them. Raises OSError.
 
     A damaged engine raises EngineDamaged at every call. A scan is used because no cache answers it.
@@ -365,11 +365,11 @@ def _is_readable(read: Callable[[bytes], object], stored: bytes) -> bool:
     return True
 
 
-def accept_engine(folder: DataFolder, position: EnginePosition) -> None:
+def accept_engine(folder: DataDirectory, position: EnginePosition) -> None:
     """Let the next start use the engine as it is. Idempotent. Raises OSError.
 
     To be called when the batch of `stage_accepted_position` is durable.
     """
     write_position_file(folder.path / POSITION_FILE, position)
     (folder.path / DAMAGE_FILE).unlink(missing_ok=True)
-    sync_folder(folder.path)
+    sync_directory(folder.path)

@@ -15,7 +15,7 @@ from ...api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 from ...ring.topology import FEATURE_LEVEL
 from ..config import NodeConfig
 from ..datadir.cluster_secret import SECRET_FILE, create_cluster_secret, restrict_access
-from ..datadir.disk_space import FolderDevice
+from ..datadir.disk_space import DirectoryDevice
 from ..datadir.folder import read_identity
 from ..datadir.process_folders import further_members
 from ..logs import configure_logs, get_logger
@@ -65,7 +65,7 @@ def prepare_directory(directory: Path, token: str, ports: Sequence[int]) -> Node
     identity = read_identity(directory)
     if identity and (identity.left or (identity.former and not identity.cluster_id) or further_members(directory)):
         raise StartupError("it belongs to a cluster of several nodes: start it with `ringhold serve`")
-    FolderDevice(directory, None).release_ballast()
+    DirectoryDevice(directory, None).release_ballast()
     token_file = directory / TOKEN_FILE
     secret_file = directory / SECRET_FILE
     if identity is None:

@@ -24,7 +24,7 @@ from .formation import (
     Decision,
     FormationState,
     JoinCluster,
-    Wait,
+    WaitForCluster,
     decide,
     decide_after_engine_loss,
     hash_of_seeds,
@@ -152,7 +152,7 @@ class Bootstrap:
                 await self._create_cluster(nodes)
             case JoinCluster(address):
                 await self._join_cluster(address)
-            case Wait(reason):
+            case WaitForCluster(reason):
                 self._wait_for(reason)
 
     async def _try_sample(self, addresses: Sequence[str]) -> bool:

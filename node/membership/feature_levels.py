@@ -28,7 +28,7 @@ PinLevel: TypeAlias = Callable[[int], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Pin:
+class PinRequest:
     """The body of a request on PIN_ROUTE. A node that is pinned answers with the same body."""
 
     node_id: NodeId
@@ -56,7 +56,7 @@ class FeatureLevels:
 
     async def handle_pin_request(self, body: bytes) -> bytes:
         """The answer to a request on PIN_ROUTE. Raises WireError if this node is not meant, or lacks the level."""
-        pin = decode(body, Pin)
+        pin = decode(body, PinRequest)
         if pin.node_id != self._node_id:
             raise WireError("the request is for another node")
         if pin.level > self._level_max:
@@ -75,7 +75,7 @@ class FeatureLevels:
         return state.feature_level_max if state.node.id == node.id else None
 
     async def _pin(self, node: NodeDescriptor, level: int) -> bool:
-        body = encode(Pin(node.id, level))
+        body = encode(PinRequest(node.id, level))
         try:
             if node.id == self._node_id:
                 return await self.handle_pin_request(body) == body

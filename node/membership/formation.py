@@ -57,13 +57,13 @@ class JoinCluster:
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class WaitForCluster:
     """Ask again later. `reason` is a sentence for operators."""
 
     reason: str
 
 
-Decision: TypeAlias = CreateCluster | JoinCluster | Wait
+Decision: TypeAlias = CreateCluster | JoinCluster | WaitForCluster
 
 
 def hash_of_seeds(seeds: Sequence[str]) -> str:
@@ -81,27 +81,29 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
     if members:
         return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])
     if not own.bootstrap_expect:
-        return Wait("no seed belongs to a cluster yet, and without --bootstrap-expect this node does not create one")
+        return WaitForCluster(
+            "no seed belongs to a cluster yet, and without --bootstrap-expect this node does not create one"
+        )
     others = {node_id: state for node_id, state in others.items() if state.bootstrap_expect}  # others only want to join
     nodes = [own, *(others[node_id] for node_id in sorted(others))]
     if len(nodes) < own.bootstrap_expect:
         answered = ", ".join(sorted(state.node.name for state in others.values())) or "none"
         missing = own.bootstrap_expect - len(nodes)
-        return Wait(f"{missing} of {own.bootstrap_expect} nodes have not answered yet (so far: {answered})")
+        return WaitForCluster(f"{missing} of {own.bootstrap_expect} nodes have not answered yet (so far: {answered})")
     differing = {state.node.name: flags for state in others.values() if (flags := own.differing_flags(state))}
     if differing:
         flags_by_node = "; ".join(f"{name}: {', '.join(differing[name])}" for name in sorted(differing))
-        return Wait(f"settings that must be equal on all nodes differ from this node's ({flags_by_node})")
+        return WaitForCluster(f"settings that must be equal on all nodes differ from this node's ({flags_by_node})")
     if len(nodes) > own.bootstrap_expect:
-        return Wait(
+        return WaitForCluster(
             f"{len(nodes)} nodes without a cluster have answered, but --bootstrap-expect is {own.bootstrap_expect}"
         )
     names = [state.node.name for state in nodes]
     if len(set(names)) < len(names):
-        return Wait("two nodes have the same name")
+        return WaitForCluster("two nodes have the same name")
     creator = answers.get(first_seed)
     if creator is None or creator.node.id != own.node.id:
-        return Wait(f"the node at the first seed, {first_seed}, creates the cluster")
+        return WaitForCluster(f"the node at the first seed, {first_seed}, creates the cluster")
     return with_further_processes(nodes, answers.values())
 
 
@@ -115,11 +117,11 @@ def with_further_processes(founders: Sequence[FormationState], answers: Iterable
     names = [process_name(state.node.name, number) for state in founders for number in range(2, state.processes + 1)]
     by_name = {state.node.name: state for state in answers}
     if missing := [name for name in names if name not in by_name]:
-        return Wait(f"processes of the founding machines have not answered yet: {', '.join(missing)}")
+        return WaitForCluster(f"processes of the founding machines have not answered yet: {', '.join(missing)}")
     return CreateCluster([*founders, *(by_name[name] for name in names)])
 
 
-def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationState]) -> JoinCluster | Wait:
+def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationState]) -> JoinCluster | WaitForCluster:
     """What a node with a rebuilt engine should do: return to its own cluster. It never creates or joins another.
 
     `answers` is as in `decide`.
@@ -129,7 +131,7 @@ def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationSta
         return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])
     foreign = sorted({state.node.name for state in answers.values() if state.cluster_id})
     details = f" (these nodes belong to another cluster: {', '.join(foreign)})" if foreign else ""
-    return Wait(
+    return WaitForCluster(
         f"the engine was lost, and its data must be copied from the cluster with id {cluster_id}, but no node of this "
         f"cluster has answered yet{details}"
     )

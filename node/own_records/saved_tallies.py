@@ -14,11 +14,11 @@ from ..storage.engine import Reader
 from ..storage.keyspace import node_key
 from ..storage.scanning import scan_all
 
-TALLY_PREFIX = node_key("tally/")
+USAGE_COUNTER_PREFIX = node_key("tally/")
 """The prefix of a counter's key. The rest is the stored key with which the counted rows begin."""
 
 
-class SavedTally(msgspec.Struct, array_like=True):
+class SavedUsageCounter(msgspec.Struct, array_like=True):
     """A stored usage counter: the rows before the stored key `position` have `used_bytes`.
 
     `serial` is higher in a later batch. `state` is the header of the group's stored state, with its checksum.
@@ -33,11 +33,11 @@ class SavedTally(msgspec.Struct, array_like=True):
         return add_checksum(msgspec.msgpack.encode(self))
 
 
-def load_tallies(engine: Reader, report: Callable[[Damaged], None]) -> dict[bytes, SavedTally | None]:
+def load_usage_counters(engine: Reader, report: Callable[[Damaged], None]) -> dict[bytes, SavedUsageCounter | None]:
     """The counters, by the stored key with which their rows begin. A damaged one is reported, and is None."""
-    found: dict[bytes, SavedTally | None] = {}
-    for key, stored in scan_all(engine, TALLY_PREFIX, prefix_end(TALLY_PREFIX)):
-        start = key.removeprefix(TALLY_PREFIX)
+    found: dict[bytes, SavedUsageCounter | None] = {}
+    for key, stored in scan_all(engine, USAGE_COUNTER_PREFIX, prefix_end(USAGE_COUNTER_PREFIX)):
+        start = key.removeprefix(USAGE_COUNTER_PREFIX)
         try:
             found[start] = _decode(stored)
         except Damaged as error:
@@ -46,8 +46,8 @@ def load_tallies(engine: Reader, report: Callable[[Damaged], None]) -> dict[byte
     return found
 
 
-def _decode(stored: bytes) -> SavedTally:
+def _decode(stored: bytes) -> SavedUsageCounter:
     try:
-        return msgspec.msgpack.decode(verify_checksum(stored), type=SavedTally)
+        return msgspec.msgpack.decode(verify_checksum(stored), type=SavedUsageCounter)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Damaged(f"its content can't be read: {error}") from error

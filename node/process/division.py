@@ -15,7 +15,7 @@ from ..config import PROCESSES_MAX, NodeConfig
 from ..datadir.cluster_secret import SECRET_FILE
 from ..datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
 from ..datadir.folder import read_identity
-from ..datadir.process_folders import further_members, process_folder
+from ..datadir.process_folders import further_members, process_directory
 from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 
 PORT_STEP = 2
@@ -65,7 +65,7 @@ def how_to_shrink(config: NodeConfig, count: int) -> str:
     """What an operator must do before only `count` processes can run."""
     members = {number: each for number, each in further_members(config.data_dir).items() if number > count}
     names = ", ".join(each.name for each in members.values())
-    folders = ", ".join(str(process_folder(config.data_dir, number)) for number in members)
+    folders = ", ".join(str(process_directory(config.data_dir, number)) for number in members)
     return (
         f"the data directory has replicas of {names}. To run only {count}, first run `ringhold node decommission NAME` "
         f"for each of these while all processes run. If the cluster has already removed them, delete {folders}"
@@ -112,7 +112,7 @@ def process_config(machine: NodeConfig, number: int, given: Container[str]) -> N
     assert isinstance(count, int), "the supervisor has counted them"
     own = {
         "name": process_name(machine.name, number),
-        "data_dir": process_folder(machine.data_dir, number),
+        "data_dir": process_directory(machine.data_dir, number),
         "cluster_secret_file": machine.cluster_secret_file or machine.data_dir / SECRET_FILE,
         "grpc": shifted(machine.grpc, number),
         "http": shifted(machine.http, number),

@@ -16,7 +16,7 @@ from ...ring.node import NodeDescriptor
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
 from ..context import NodeSettings
-from ..datadir.disk_space import FolderDevice, LocalDirectoryDevice
+from ..datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
 from ..datadir.folder import Identity
 from ..logs import event_log, get_logger
 from ..membership.bootstrap import FORMATION_ROUTE
@@ -38,7 +38,7 @@ from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
 from .division import fitting_processes
 from .pod import later_pods, only_joins
-from .startup import OpenedFolder
+from .startup import OpenedDirectory
 
 IDENTIFY_S_MAX = 2.0
 
@@ -59,7 +59,7 @@ def learned_addresses(config: NodeConfig, exchange: HttpGossipTransport) -> Lear
 
 def make_node(
     config: NodeConfig,
-    opened: OpenedFolder,
+    opened: OpenedDirectory,
     checks: ClusterChecks,
     exchange: HttpGossipTransport,
     health: HealthService,
@@ -102,7 +102,7 @@ def make_node(
     parts = NodeParts(
         engine=opened.engine,
         progress=opened.sequenced,
-        device=(LocalDirectoryDevice if is_embedded else FolderDevice)(config.data_dir, config.disk_reserve_bytes),
+        device=(LocalDirectoryDevice if is_embedded else DirectoryDevice)(config.data_dir, config.disk_reserve_bytes),
         persist_cluster=persist_cluster,
         pin_level=pin_level,
         make_transport=make_transport,

@@ -13,8 +13,8 @@ from ..config import NodeConfig
 from ..datadir.cluster_secret import (
     follow_secret_file,
 )
-from ..datadir.disk_space import FolderDevice
-from ..datadir.folder import DataFolder
+from ..datadir.disk_space import DirectoryDevice
+from ..datadir.folder import DataDirectory
 from ..datadir.maintenance import maintain_engine
 from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger
@@ -39,7 +39,7 @@ from .pod import start_pod_upkeep, with_zone
 from .servers import BoundPorts, bind_grpc, make_grpc_server, start_servers
 from .startup import (
     STARTUP_ERRORS,
-    OpenedFolder,
+    OpenedDirectory,
     StartupError,
     open_cluster_secrets,
     open_storage,
@@ -128,8 +128,8 @@ async def run_once(
     async with AsyncExitStack() as stack:
         tls = open_tls(config)
         first_users = read_first_users(config.first_users_dir) if config.first_users_dir else None
-        FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
-        folder = DataFolder(config.data_dir)
+        DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
+        folder = DataDirectory(config.data_dir)
         stack.callback(folder.close)
         folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
         server = make_grpc_server(config.limits, config.grpc_server, config.memory)
@@ -178,7 +178,7 @@ async def run_once(
     return result
 
 
-def start_upkeep(node: RunningNode, opened: OpenedFolder, config: NodeConfig, checks: ClusterChecks) -> None:
+def start_upkeep(node: RunningNode, opened: OpenedDirectory, config: NodeConfig, checks: ClusterChecks) -> None:
     """Start the loops of a real process, which reload files and manage descriptors, memory and the engine."""
     logger, clock, spawn = get_logger("node"), BootClock(), node.supervisor.spawn
     log, warn = event_log(logger.info), event_log(logger.warning)

@@ -6,7 +6,7 @@ from pathlib import Path
 from ...ring.topology import NodeState
 from ..datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
 from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
-from .startup import OpenedFolder, StartupError
+from .startup import OpenedDirectory, StartupError
 
 
 def read_owner_token_hash(path: Path) -> bytes:
@@ -17,7 +17,7 @@ def read_owner_token_hash(path: Path) -> bytes:
         raise StartupError(f"owner_token_file has the same rules as a cluster secret: {error}") from error
 
 
-def check_is_only_node(opened: OpenedFolder) -> None:
+def check_is_only_node(opened: OpenedDirectory) -> None:
     """Raises StartupError before a member of a larger cluster can announce its temporary addresses there."""
     topology = stored_topology(opened.engine, TOPOLOGY_KEY)
     members = [node for node in topology.nodes if node.state is not NodeState.REMOVED] if topology else []

@@ -7,7 +7,7 @@ from functools import partial
 from ...ring.node import first_process_name
 from ...ring.topology import NodeRecord, NodeState, Topology
 from ..config import NodeConfig, check_name
-from ..datadir.folder import DataFolder
+from ..datadir.folder import DataDirectory
 from ..datadir.folder_reuse import LEFT_PREFIX, delete_matching
 from ..logs import event_log, get_logger
 from ..node import RunningNode
@@ -16,7 +16,7 @@ from ..runtime.clock import BootClock, Clock
 from ..runtime.events import EventLog
 from ..shutdown.kubernetes import ServiceAccount, StatefulSetApi
 from ..shutdown.policy import StatefulSet, StopActionUnknown, parse_pod_name
-from .startup import OpenedFolder
+from .startup import OpenedDirectory
 
 LATER_PODS = 10
 """How many pods after the seeds are asked for their cluster before a new one is created."""
@@ -44,7 +44,7 @@ def asks_for_zone(config: NodeConfig) -> bool:
     return not config.zone and bool(config.peers_service) and config.on_sigterm == "kubernetes"
 
 
-async def with_zone(config: NodeConfig, opened: OpenedFolder) -> NodeConfig:
+async def with_zone(config: NodeConfig, opened: OpenedDirectory) -> NodeConfig:
     """The settings with the zone of the pod's machine, unless they have a zone, or do not ask for it."""
     if not asks_for_zone(config):
         return config
@@ -72,7 +72,7 @@ async def find_zone(api: StatefulSetApi, service: str, machine: str, clock: Cloc
         raise StopActionUnknown(str(error)) from error
 
 
-def start_pod_upkeep(node: RunningNode, folder: DataFolder, config: NodeConfig, is_stopping: asyncio.Event) -> None:
+def start_pod_upkeep(node: RunningNode, folder: DataDirectory, config: NodeConfig, is_stopping: asyncio.Event) -> None:
     """Start the loops of a pod under the node's supervisor, which ends them."""
     if config.on_sigterm != "kubernetes":
         return
@@ -96,7 +96,9 @@ def reason_to_keep(node: RunningNode) -> str:
     return node.reason_not_caught_up() or ("replicas are moving" if node.topology_store.topology.moving else "")
 
 
-async def delete_old_engine(folder: DataFolder, waiting_for: Callable[[], str], clock: Clock, warn: EventLog) -> None:
+async def delete_old_engine(
+    folder: DataDirectory, waiting_for: Callable[[], str], clock: Clock, warn: EventLog
+) -> None:
     """Delete the data of a node that has left, once `waiting_for` is empty. Nobody else cleans up a pod's volume."""
     while waiting_for():
         await clock.sleep(CHECK_INTERVAL_S)

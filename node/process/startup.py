@@ -17,8 +17,8 @@ from ..datadir.cluster_secret import (
     read_cluster_secrets,
     restrict_access,
 )
-from ..datadir.folder import DataFolder, Identity
-from ..datadir.folder_reuse import reuse_folder
+from ..datadir.folder import DataDirectory, Identity
+from ..datadir.folder_reuse import reuse_directory
 from ..datadir.verification import EngineOpener, write_damage_note
 from ..logs import get_logger
 from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
@@ -51,10 +51,10 @@ class StartupError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class OpenedFolder:
+class OpenedDirectory:
     """The open data directory, with the node's identity and engine. `sequenced` is the engine below the row cache."""
 
-    folder: DataFolder
+    folder: DataDirectory
     identity: Identity
     engine: Engine
     sequenced: SequencedEngine
@@ -111,8 +111,8 @@ def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
 
 
 def open_storage(
-    folder: DataFolder, config: NodeConfig, above_generation: int, tls: NodeTls | None, stack: AsyncExitStack
-) -> OpenedFolder:
+    folder: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None, stack: AsyncExitStack
+) -> OpenedDirectory:
     """Start a generation, and open the engine, or an empty one if it was lost or is damaged. `stack` closes it.
 
     Raises CertificateError, and FolderError, also if there are no other nodes to copy lost data from.
@@ -131,11 +131,11 @@ def open_storage(
     engine = CachedEngine(sequenced, config.row_cache_bytes) if config.row_cache_bytes else sequenced
     stack.callback(engine.close)
     stack.callback(write_damage_note, folder, engine)
-    return OpenedFolder(folder, identity, engine, sequenced)
+    return OpenedDirectory(folder, identity, engine, sequenced)
 
 
 def start_generation(
-    folder: DataFolder, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
+    folder: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
 ) -> Identity:
     """Increase the generation of the directory's node, at least to `above_generation` + 1, and store it.
 
@@ -147,13 +147,16 @@ def start_generation(
     name = config.name or (stored.name if stored else default)
     if tls is not None:
         tls.check_name(name)
-    if reuse_folder(folder, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine) is not None:
+    if (
+        reuse_directory(folder, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine)
+        is not None
+    ):
         return folder.start_generation()
     folder.open_identity(name=name, cluster=config.cluster, engine=config.engine)
     return folder.start_generation(above_generation)
 
 
-def complete_adoption(folder: DataFolder, engine: Engine) -> Identity | None:
+def complete_adoption(folder: DataDirectory, engine: Engine) -> Identity | None:
     """Store the cluster in the directory's identity, in case a crash happened after it was stored in the engine.
 
     Returns the directory's identity, which also changes if the engine was lost too early. Raises FolderError if the

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ..config import NodeConfig
-from ..datadir.folder import DataFolder
+from ..datadir.folder import DataDirectory
 from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock
@@ -49,7 +49,7 @@ def install_signal_handlers(signals: StopSignals, on_sigterm: Callable[[], None]
 
 
 def make_shutdown(
-    node: RunningNode, folder: DataFolder, config: NodeConfig, signals: StopSignals, stop: Callable[[], None]
+    node: RunningNode, folder: DataDirectory, config: NodeConfig, signals: StopSignals, stop: Callable[[], None]
 ) -> Shutdown:
     """The part that reacts to signals and to the removal of this node. It calls `stop` when the node should stop."""
     logger, clock = get_logger("node").bind(node=node.settings.node.name), BootClock()

@@ -17,9 +17,9 @@ import msgspec
 from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import process_name
 from ..config import NodeConfig
-from ..datadir.disk_space import FolderDevice
-from ..datadir.folder import DataFolder, Identity, format_of_level, read_identity
-from ..datadir.process_folders import process_folder
+from ..datadir.disk_space import DirectoryDevice
+from ..datadir.folder import DataDirectory, Identity, format_of_level, read_identity
+from ..datadir.process_folders import process_directory
 from ..logs import get_logger
 from ..runtime.signals import exit_text
 from ..server.listeners import bind
@@ -31,7 +31,7 @@ from .lifetime import run_node
 from .pod import asks_for_zone
 from .startup import STARTUP_ERRORS, StartupError, check_interpreter, open_cluster_secrets, open_tls
 from .stopping import install_signal_handlers
-from .supervisor_link import Assignment, Report, encode_line
+from .supervisor_link import Assignment, ProcessReport, encode_line
 
 COMMAND = (sys.executable, "-P", "-m", "ringhold", "serve", "--supervised")
 
@@ -83,8 +83,8 @@ def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
     tls = open_tls(config)
     if config.first_users_dir:
         read_first_users(config.first_users_dir)
-    FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
-    DataFolder(config.data_dir).close()  # a second command on the directory must not start further processes in it
+    DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
+    DataDirectory(config.data_dir).close()  # a second command on the directory must not start further processes in it
     first = read_identity(config.data_dir)
     if first and not first.left and (first.cluster, first.engine) != (config.cluster, config.engine):
         raise StartupError(
@@ -107,7 +107,7 @@ class SupervisedProcess:
 
     number: int
     link: asyncio.StreamWriter | None = None
-    report: Report | None = None
+    report: ProcessReport | None = None
     """The last report of the running process."""
     silent_checks: int = 0
     has_started: bool = False
@@ -214,7 +214,7 @@ class MachineSupervisor:
 
     def _identity(self, child: SupervisedProcess) -> Identity | None:
         try:
-            return read_identity(process_folder(self._machine.data_dir, child.number))
+            return read_identity(process_directory(self._machine.data_dir, child.number))
         except FolderError:  # the process reports it at each start
             return None
 
@@ -257,7 +257,7 @@ class MachineSupervisor:
     async def _read_reports(self, child: SupervisedProcess, reader: asyncio.StreamReader) -> None:
         with suppress(ConnectionError, asyncio.IncompleteReadError):  # the process has ended
             while True:
-                child.report = msgspec.json.decode(await reader.readuntil(), type=Report)
+                child.report = msgspec.json.decode(await reader.readuntil(), type=ProcessReport)
                 child.silent_checks = 0
                 child.has_started = True
                 if asks_for_zone(self._machine):

@@ -1,7 +1,7 @@
 """The protocol between the supervisor of `serve --processes` and its processes, and the process's side of it.
 
 The link is a socket on the stdin of the process, with one JSON document on each line. The supervisor sends an
-`Assignment`, and then, at each change, why the other processes have not caught up. The process sends `Report`s.
+`Assignment`, and then, at each change, why the other processes have not caught up. The process sends `ProcessReport`s.
 """
 
 import json
@@ -37,14 +37,14 @@ class Assignment:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class ProcessReport:
     """The heartbeat of a process's event loop. `waiting_for` is why its node has not caught up, or empty."""
 
     waiting_for: str
     zone: str
 
 
-def encode_line(message: Assignment | Report | str) -> bytes:
+def encode_line(message: Assignment | ProcessReport | str) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
@@ -70,7 +70,9 @@ class SupervisorLink:
         """Send reports to the supervisor until cancelled."""
         with socket.socket(fileno=os.dup(STDIN)) as link:
             while True:
-                line = encode_line(Report(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone))
+                line = encode_line(
+                    ProcessReport(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone)
+                )
                 with suppress(BlockingIOError, ConnectionError):  # a supervisor that is paused must not stall the node
                     link.send(line, socket.MSG_DONTWAIT)
                 await clock.sleep(REPORT_INTERVAL_S)

@@ -23,8 +23,8 @@ from ..reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
 from ..statemachine.catalog import decode_catalog
 from ..statemachine.query_spec import (
     AggregateSpec,
-    Branch,
     CountProgress,
+    IndexBranch,
     Output,
     PageLimits,
     QuerySpec,
@@ -249,7 +249,7 @@ def _encode_ranges(query: QueryRequest, source: Source) -> None:
         )
 
 
-def _decode_branches(query: QueryRequest) -> list[Branch]:
+def _decode_branches(query: QueryRequest) -> list[IndexBranch]:
     sent = query.united
     has_other_source = query.index != UNITED_INDEX or query.ranges or query.merged_fields or query.counted_fields
     if not 0 < len(sent) <= BRANCHES_MAX or has_other_source or not query.filter:
@@ -260,7 +260,7 @@ def _decode_branches(query: QueryRequest) -> list[Branch]:
     if fields > FIELDS_MAX or (query.order_fields and query.count_only):
         raise _invalid("the query can't merge these indexes")
     return [
-        Branch(
+        IndexBranch(
             index=each.index,
             ranges=_decode_bounds(each.ranges),
             is_compound=each.is_compound,

@@ -30,7 +30,7 @@ from ..storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replic
 from ..storage.sequenced import load_position
 from ..storage.synced_position import new_engine_id
 from .documents import MalformedDocument, decode_document, encode_document
-from .inspection import StoppedNode, UnusableFolder, inspect_node
+from .inspection import StoppedNode, UnusableDirectory, inspect_node
 from .modes import set_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan, ReplicaTask
 
@@ -38,23 +38,23 @@ PLAN_FILE = "recovery-plan.json"
 
 
 def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
-    """Whether the plan must still be written to the engine. Raises UnusableFolder if it does not fit the node."""
+    """Whether the plan must still be written to the engine. Raises UnusableDirectory if it does not fit the node."""
     path, identity = node.folder.path, node.identity
     if identity.node_id not in plan.fingerprints:
-        raise UnusableFolder(f"the plan does not include {identity.name}, the node of {path}")
+        raise UnusableDirectory(f"the plan does not include {identity.name}, the node of {path}")
     if identity.cluster_id not in ("", plan.previous_cluster_id, plan.cluster_id):
-        raise UnusableFolder(
+        raise UnusableDirectory(
             f"the plan is for another cluster; {path} belongs to the cluster with id {identity.cluster_id}"
         )
     if node.topology.cluster_id == plan.cluster_id:
         return False
     if node.topology.cluster_id != plan.previous_cluster_id:
-        raise UnusableFolder(
+        raise UnusableDirectory(
             f"the plan is for the cluster with id {plan.previous_cluster_id}, but {path} belongs to the cluster with "
             f"id {node.topology.cluster_id}"
         )
     if inspect_node(node).fingerprint != plan.fingerprints[identity.node_id]:
-        raise UnusableFolder(
+        raise UnusableDirectory(
             f"{path} has changed since the plan was made: the node has run, or was recovered. Inspect all nodes again"
         )
     return True
@@ -63,7 +63,7 @@ def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
 async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     """Make the node a member of the plan's cluster, durably on return.
 
-    Raises UnusableFolder if the plan does not fit; then nothing was changed. After EngineFailed or OSError the call can
+    Raises UnusableDirectory if the plan does not fit; then nothing was changed. After EngineFailed or OSError the call can
     be repeated.
     """
     if is_plan_pending(node, plan):
@@ -187,7 +187,7 @@ def delete_plan(nodes: Sequence[StoppedNode]) -> None:
 
 
 def find_unfinished_plan(nodes: Sequence[StoppedNode]) -> RecoveryPlan | None:
-    """The plan that was applied to only some of the nodes, or None. Raises UnusableFolder if a plan is damaged."""
+    """The plan that was applied to only some of the nodes, or None. Raises UnusableDirectory if a plan is damaged."""
     plans = [plan for plan in map(_read_plan, nodes) if plan is not None]
     return next((plan for plan in plans if _is_unfinished(plan, nodes)), None)
 
@@ -204,7 +204,7 @@ def _read_plan(node: StoppedNode) -> RecoveryPlan | None:
     except FileNotFoundError:
         return None
     except MalformedDocument as error:
-        raise UnusableFolder(f"{_plan_path(node)} can't be read: {error}") from error
+        raise UnusableDirectory(f"{_plan_path(node)} can't be read: {error}") from error
 
 
 def _plan_path(node: StoppedNode) -> Path:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..datadir.folder import IDENTITY_FILE, DataFolder, Identity
-from ..datadir.verification import find_engine_loss, read_damage_note, read_folder_position
+from ..datadir.folder import IDENTITY_FILE, DataDirectory, Identity
+from ..datadir.verification import find_engine_loss, read_damage_note, read_synced_position
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..replication.raft_storage import RaftStateLost, load_replica
 from ..statemachine.catalog import load_catalog
@@ -40,7 +40,7 @@ NO_DATA_LEFT = (
 )
 
 
-class UnusableFolder(Exception):
+class UnusableDirectory(Exception):
     """A data directory can't be used in a recovery. The message contains its path and the reason."""
 
 
@@ -48,7 +48,7 @@ class UnusableFolder(Exception):
 class StoppedNode:
     """A node that is not running: its locked data directory, and its open engine."""
 
-    folder: DataFolder
+    folder: DataDirectory
     identity: Identity
     engine: Engine
     topology: Topology
@@ -59,28 +59,28 @@ class StoppedNode:
 
 @contextmanager
 def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
-    """Lock the data directory and open its engine while the block runs. Raises UnusableFolder."""
+    """Lock the data directory and open its engine while the block runs. Raises UnusableDirectory."""
     if not (path / IDENTITY_FILE).is_file():
-        raise UnusableFolder(f"{path} is not the data directory of a node: it has no {IDENTITY_FILE}")
+        raise UnusableDirectory(f"{path} is not the data directory of a node: it has no {IDENTITY_FILE}")
     try:
-        folder = DataFolder(path)
+        folder = DataDirectory(path)
     except FolderError as error:
-        raise UnusableFolder(f"{error}: stop all nodes of the cluster first") from error
+        raise UnusableDirectory(f"{error}: stop all nodes of the cluster first") from error
     try:
         with _open_engine(folder) as node:
             yield node
     except (EngineFailed, EngineUnavailable, FolderError) as error:
-        raise UnusableFolder(f"{path}: {error}") from error
+        raise UnusableDirectory(f"{path}: {error}") from error
     finally:
         folder.close()
 
 
 @contextmanager
-def _open_engine(folder: DataFolder) -> Iterator[StoppedNode]:
+def _open_engine(folder: DataDirectory) -> Iterator[StoppedNode]:
     identity = folder.identity()
     assert identity is not None, "the caller has checked that the file exists"
     if identity.left:
-        raise UnusableFolder(
+        raise UnusableDirectory(
             f"the node of {folder.path} was removed from its cluster, so its data is outdated: leave it out"
         )
     if not folder.engine_path.is_dir() or not any(folder.engine_path.iterdir()):
@@ -88,7 +88,7 @@ def _open_engine(folder: DataFolder) -> Iterator[StoppedNode]:
     try:
         engine = open_engine(identity.engine, folder.engine_path)
     except EngineDamaged as damage:
-        raise UnusableFolder(f"the engine of {folder.path} can't be read: {damage}. {NO_DATA_LEFT}") from damage
+        raise UnusableDirectory(f"the engine of {folder.path} can't be read: {damage}. {NO_DATA_LEFT}") from damage
     try:
         topology, first_topology = _read_topologies(engine, folder.path)
         if topology is None:
@@ -98,19 +98,19 @@ def _open_engine(folder: DataFolder) -> Iterator[StoppedNode]:
         engine.close()
 
 
-def find_data_loss(folder: DataFolder, identity: Identity, engine: Engine) -> str:
+def find_data_loss(folder: DataDirectory, identity: Identity, engine: Engine) -> str:
     """The reason why the node would consider its engine lost if it were started; empty if there is none."""
     note = read_damage_note(folder)
     if note:
         return note
-    loss = find_engine_loss(engine, read_folder_position(folder), identity.cluster_id)
+    loss = find_engine_loss(engine, read_synced_position(folder), identity.cluster_id)
     return loss.reason if loss is not None else ""
 
 
-def _empty_engine_error(path: Path, identity: Identity) -> UnusableFolder:
+def _empty_engine_error(path: Path, identity: Identity) -> UnusableDirectory:
     if identity.cluster_id:
-        return UnusableFolder(f"the engine of {path} is empty. {NO_DATA_LEFT}")
-    return UnusableFolder(f"{path} belongs to a node that has never joined a cluster: leave it out")
+        return UnusableDirectory(f"the engine of {path} is empty. {NO_DATA_LEFT}")
+    return UnusableDirectory(f"{path} belongs to a node that has never joined a cluster: leave it out")
 
 
 def _read_topologies(engine: Engine, path: Path) -> tuple[Topology | None, Topology | None]:
@@ -118,7 +118,7 @@ def _read_topologies(engine: Engine, path: Path) -> tuple[Topology | None, Topol
     try:
         adopted, first = (stored_topology(engine, key) for key in (TOPOLOGY_KEY, FIRST_TOPOLOGY_KEY))
     except (Damaged, InvalidTopology) as error:
-        raise UnusableFolder(f"the topology in {path} is damaged: {error}. Leave the node out") from error
+        raise UnusableDirectory(f"the topology in {path} is damaged: {error}. Leave the node out") from error
     row = _read_system_topology(engine)
     if adopted is None or row is None or row.cluster_id != adopted.cluster_id:
         return adopted, first
@@ -136,10 +136,10 @@ def _read_system_topology(engine: Engine) -> Topology | None:
 def inspect_node(node: StoppedNode) -> NodeReport:
     """Report about the node. Reads all votes, states, logs and open transactions. Damaged records are found later.
 
-    Raises UnusableFolder if identity and engine belong to different clusters.
+    Raises UnusableDirectory if identity and engine belong to different clusters.
     """
     if node.identity.cluster_id not in ("", node.topology.cluster_id):
-        raise UnusableFolder(
+        raise UnusableDirectory(
             f"the identity and the engine in {node.folder.path} belong to different clusters. If a recovery was "
             "interrupted here, apply its plan again. Otherwise leave the node out"
         )

@@ -11,17 +11,19 @@ from collections.abc import Callable
 from ..datadir.verification import accept_engine, stage_accepted_position
 from ..storage.engine import WriteBatch
 from ..storage.synced_position import new_engine_id
-from .inspection import StoppedNode, UnusableFolder
+from .inspection import StoppedNode, UnusableDirectory
 
 
-async def trust_folder(node: StoppedNode, claimed_generation: int, random_bits: Callable[[int], int]) -> None:
+async def trust_directory(node: StoppedNode, claimed_generation: int, random_bits: Callable[[int], int]) -> None:
     """Give the node a generation and an engine id above all of `claimed_generation`. Its replicas stay as they are.
 
-    After a crash between the two last steps the engine counts as lost, and is rebuilt. Raises UnusableFolder if the
+    After a crash between the two last steps the engine counts as lost, and is rebuilt. Raises UnusableDirectory if the
     directory itself shows a loss, FolderError, EngineFailed and OSError.
     """
     if node.data_loss:
-        raise UnusableFolder(f"nothing was changed: the engine of {node.folder.path} has lost data: {node.data_loss}")
+        raise UnusableDirectory(
+            f"nothing was changed: the engine of {node.folder.path} has lost data: {node.data_loss}"
+        )
     generation = node.folder.start_generation(claimed_generation).generation
     batch = WriteBatch()
     position = stage_accepted_position(node.engine, new_engine_id(generation, random_bits), batch)

@@ -38,7 +38,7 @@ from ..storage.keyspace import (
     prefix,
     row_ranges,
 )
-from .filtered_queries import Examination
+from .filtered_queries import RecordTester
 from .queries import (
     INDEX_NAMES_PER_PAGE_MAX,
     LOOKUP_WORK,
@@ -89,7 +89,7 @@ def count_index(view: EngineView, groups: Sequence[int], spec: QuerySpec, times:
     is_by_key = progress is not None and not progress.mark.startswith(BY_INDEX)
     if spec.test.filter is not None:
         tested = spec.with_test(once=False) if is_by_key else spec  # a key comes once, with whichever of its entries
-        matching = Examination(view=view, spec=tested, times=times).matching_keys
+        matching = RecordTester(view=view, spec=tested, times=times).matching_keys
     if progress is not None and is_by_key:
         return (yield from CountByKey(view=view, group=groups[0], spec=spec, matching=matching).page(progress))
     if progress is not None and have_same_records(progress.mark, _mark_of(view, groups[0])):

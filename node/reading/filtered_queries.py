@@ -63,7 +63,7 @@ Candidate: TypeAlias = tuple[bytes, int, bytes | None]
 _pair_of = itemgetter(0)
 
 
-class Examination:
+class RecordTester:
     """Tests the records of one page, and counts what that takes."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
@@ -223,7 +223,7 @@ def filtered_count(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Sliced[NodeCounts]:
     """Count the matches of a query with a filter, with the limits of `count_in_slices`."""
-    return count_in_slices(view, groups, spec, times, Examination(view=view, spec=spec, times=times).matching_keys)
+    return count_in_slices(view, groups, spec, times, RecordTester(view=view, spec=spec, times=times).matching_keys)
 
 
 def filtered_query(
@@ -234,7 +234,7 @@ def filtered_query(
     A full page may claim more matches although there are none: to find the next could take as long as the page.
     """
     assert spec.limits.matches_max > 0, "a query for nothing"
-    examination = Examination(view=view, spec=spec, times=times)
+    examination = RecordTester(view=view, spec=spec, times=times)
     found = yield from (_index_matches if spec.source.index else _scan_matches)(view, groups, spec, examination)
     matches = (
         (yield from projected(found.matches, spec.result.fields))
@@ -245,7 +245,7 @@ def filtered_query(
 
 
 def _index_matches(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: RecordTester
 ) -> Sliced[NodeMatches]:
     """Merges the next entries of all groups, and tests their records in that order.
 
@@ -310,7 +310,7 @@ def _next_read(spec: QuerySpec, pairs: Sequence[GroupPair], groups: int) -> Slic
 
 
 def _scan_matches(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: RecordTester
 ) -> Sliced[NodeMatches]:
     """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
     precedes, first, last = (gt, max, min) if spec.source.descending else (lt, min, max)
@@ -354,7 +354,7 @@ def _scan_matches(
     return NodeMatches(found, has_more=bool(page_end))
 
 
-def _chunk_rows(examination: Examination, spec: QuerySpec, found: int, groups: int) -> int:
+def _chunk_rows(examination: RecordTester, spec: QuerySpec, found: int, groups: int) -> int:
     """How many rows to test next in one group: its part of those that the page needs. More would be wasted."""
     allowed = max(1, (spec.limits.examined_max - examination.examined) // groups)
     if found >= spec.limits.matches_max:  # the end of the page bounds the range

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ...api._internal.indexes.index_values import COMPOUND
 from ...api._internal.keys import prefix_end
-from ..statemachine.query_spec import Branch, Source
+from ..statemachine.query_spec import IndexBranch, Source
 from ..storage.engine import EngineView, KeyRange, Row
 from ..storage.keyspace import (
     AFTER_END,
@@ -53,13 +53,13 @@ def united_ranges(ranges_of_branches: Iterable[Sequence[Bounds]]) -> list[Bounds
 class BranchOrder(NamedTuple):
     r"""Places the entries of a branch among those of the others. A *rest* is its own pair without the `leading` part.
 
-    >>> order = BranchOrder(Branch("by_name", []), mark=b"\x02", order_fields=1)
+    >>> order = BranchOrder(IndexBranch("by_name", []), mark=b"\x02", order_fields=1)
     >>> pair = order.pair_of(b"ann\x00\x01key")
     >>> pair, order.rest_at(pair)
     (b'ann\x00\xff\x01\x02\x00\x01key', b'ann\x00\x01key')
     """
 
-    branch: Branch
+    branch: IndexBranch
     mark: bytes
     order_fields: int
 
@@ -121,7 +121,7 @@ def united_pairs(entries: Sequence[bytes], source: Source) -> list[bytes]:
     return pairs
 
 
-def _have_one_value(own_pairs: Sequence[bytes], branch: Branch) -> bool:
+def _have_one_value(own_pairs: Sequence[bytes], branch: IndexBranch) -> bool:
     if len(own_pairs) == 1 or not branch.is_compound:
         return len(set(own_pairs)) == 1
     place = branch.narrowed_place
@@ -141,7 +141,7 @@ def read_as_one(view: EngineView, source: Source) -> EngineView:
 class UnitedView:
     """An EngineView whose `scan_keys` reads UNITED_INDEX. Each range lies within one branch."""
 
-    def __init__(self, view: EngineView, branches: Sequence[Branch]) -> None:
+    def __init__(self, view: EngineView, branches: Sequence[IndexBranch]) -> None:
         self._view = view
         self._names = {_NAME + bytes([number]): escape(it.index.encode()) for number, it in enumerate(branches, 1)}
 

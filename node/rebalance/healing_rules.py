@@ -182,7 +182,7 @@ def count_stranded(about_dead: Decision) -> int:
 
 def decide_about_dead(evidence: Evidence) -> Decision:
     topology, after_s = evidence.topology, evidence.topology.healing.after_s
-    waits, dead = excused(topology, [node for node in evidence.silent if node.state in ELIGIBLE_STATES])
+    waits, dead = split_off_excused(topology, [node for node in evidence.silent if node.state in ELIGIBLE_STATES])
     hosts: dict[tuple[str, str], list[NodeRecord]] = {}
     for node in sorted(dead, key=evidence.silent_s, reverse=True):
         hosts.setdefault(host_of(node), []).append(node)
@@ -211,7 +211,7 @@ def decide_about_dead(evidence: Evidence) -> Decision:
     return replace(chosen, waits=merge_by_obstacle(waits))
 
 
-def excused(topology: Topology, dead: Sequence[NodeRecord]) -> tuple[list[Wait], list[NodeRecord]]:
+def split_off_excused(topology: Topology, dead: Sequence[NodeRecord]) -> tuple[list[Wait], list[NodeRecord]]:
     """The waits of the dead nodes that an operator wants to keep their replicas, and the other dead nodes."""
     if not dead:
         return [], []

@@ -39,7 +39,7 @@ def joint_halves(collected: CollectedPlacements) -> dict[int, Sequence[Sequence[
 
 def blocked_moves(collected: CollectedPlacements) -> dict[int, list[str]]:
     """By group, the nodes that have no disk space for the replica that they should get next."""
-    room, blocked = collected.copy_room(), {}
+    room, blocked = collected.transfer_room(), {}
     for group, placement in collected.unsettled.items():
         missing = [node for node in collected.topology.targets_of(group) if node not in placement.members]
         if full := [node for node in missing if room.missing_bytes(group, node)]:
@@ -49,7 +49,7 @@ def blocked_moves(collected: CollectedPlacements) -> dict[int, list[str]]:
 
 def missing_space(collected: CollectedPlacements) -> dict[str, int]:
     """By node id, the bytes that its blocked moves lack together with the others that are blocked on its host."""
-    room = collected.copy_room()
+    room = collected.transfer_room()
     blocked = [(group, node) for group, nodes in blocked_moves(collected).items() for node in nodes]
     of_host: dict[Host, int] = {}
     for group, node in blocked:

@@ -32,7 +32,7 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..statemachine.cost import DISK_FACTOR
 from .placements import PlacementService, decode_placements
-from .room import CopyRoom, ReportedSpace
+from .room import ReportedSpace, TransferRoom
 from .steps import AddLearner, MembershipStep, Placement, next_steps, settled_members
 from .topology_changes import TopologyChanges
 
@@ -90,10 +90,10 @@ class CollectedPlacements:
         self.settled_groups.update(reply.settled_groups)
         self.unsettled.update((each.group, each) for each in placements)
 
-    def copy_room(self) -> CopyRoom:
+    def transfer_room(self) -> TransferRoom:
         """The disk space that the learners leave for further ones."""
         learners = [(group, node) for group, each in self.unsettled.items() for node in each.learners]
-        return CopyRoom(topology=self.topology, space=self.space, learners=learners)
+        return TransferRoom(topology=self.topology, space=self.space, learners=learners)
 
     @property
     def members(self) -> Members:
@@ -183,7 +183,7 @@ class Rebalancer:
         if topology is None or not self._topology_changes.is_leader:
             return False
         collected = await self._placement_collector.collect(topology)
-        steps = next_steps(topology, collected.unsettled, self._is_alive, collected.copy_room())
+        steps = next_steps(topology, collected.unsettled, self._is_alive, collected.transfer_room())
         await asyncio.gather(*(self._execute(step, topology) for step in steps))
         await self._settle(collected)
         return bool(steps) or not topology.is_settled

@@ -51,7 +51,7 @@ class ReportedSpace:
         return ceil(size * GROWTH_FACTOR)
 
 
-class CopyRoom:
+class TransferRoom:
     """The disk space left on each node after all transfers to its host. `learners` are pairs of group and node."""
 
     def __init__(self, *, topology: Topology, space: ReportedSpace, learners: Iterable[tuple[int, str]]) -> None:

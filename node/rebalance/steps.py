@@ -12,7 +12,7 @@ from functools import partial
 
 from ...ring.topology import Topology
 from ..replication.spread import Spread
-from .room import CopyRoom, Host, host_in
+from .room import Host, TransferRoom, host_in
 
 COPIES_PER_TARGET_MAX = 4
 """Learners on one node at a time. With more, snapshots wait for the node's installer. With fewer, the installer is idle
@@ -74,14 +74,14 @@ def next_steps(
     topology: Topology,
     placements: Mapping[int, Placement],
     is_alive: Callable[[str], bool],
-    room: CopyRoom | None = None,
+    room: TransferRoom | None = None,
 ) -> list[MembershipStep]:
     """The steps that can be taken now, at most one for each group. Groups with a dead voter come first.
 
     `placements` has the groups whose leaders have replied; other groups wait. `is_alive` says whether a node runs and
     can store. It orders and delays steps, but does not determine targets. New learners claim their part of `room`.
     """
-    copies = RunningCopies((), room=room)
+    copies = RunningTransfers((), room=room)
     removals = 0
     steps: list[MembershipStep] = []
     for tier in _by_urgency(topology, placements, is_alive):
@@ -128,7 +128,7 @@ def next_step(
     targets: tuple[str, ...],
     placement: Placement,
     is_alive: Callable[[str], bool],
-    copies: "RunningCopies",
+    copies: "RunningTransfers",
     host_of: Callable[[str], Host],
     *,
     needed_voters: Collection[str] = (),
@@ -200,10 +200,10 @@ def _removal(placement: Placement, node: str) -> RemoveMember:
     return RemoveMember(placement.group, placement.leader, placement.configuration_index, node)
 
 
-class RunningCopies:
+class RunningTransfers:
     """Counts the replicas that are being copied to and from each node."""
 
-    def __init__(self, placements: Iterable[Placement], *, room: CopyRoom | None = None) -> None:
+    def __init__(self, placements: Iterable[Placement], *, room: TransferRoom | None = None) -> None:
         self._room = room
         self._to: Counter[str] = Counter()
         self._from: Counter[str] = Counter()

@@ -24,10 +24,10 @@ from ..statemachine.staged import StagedBatch
 from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
-from ..storage.warming import Warming
+from ..storage.warming import ColdReadDetector
 from .pending import PendingCommand
 from .raft_storage import delete_compacted
-from .tallies import Tallies
+from .tallies import UsageCounters
 
 EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
 """Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""
@@ -112,7 +112,7 @@ class Applier:
         """Limits only time, between entries. The staged batch limits the work, so no state machine sees a clock."""
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
-        self.tallies = Tallies(engine, self.state_machines)
+        self.tallies = UsageCounters(engine, self.state_machines)
         self.entry_observers: dict[int, list[EntryObserver]] = {}
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
@@ -320,7 +320,7 @@ def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure
     return [FailedGroup(group, failures[group], commands) for group, commands in pending.items()]
 
 
-async def warm_entries(engine: Engine, warming: Warming, entries: Sequence[EntryToApply]) -> bool:
+async def prefetch_entries(engine: Engine, warming: ColdReadDetector, entries: Sequence[EntryToApply]) -> bool:
     """Prefetch the outcomes, records and perhaps index rows that a slice of entries will read and change.
 
     Returns whether it has waited, which it does only for rows that are not cached. Raises EngineFailed.

@@ -20,7 +20,7 @@ from ..statemachine.skipped_versions import versions_may_return
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView, WriteBatch
-from ..storage.warming import Warming
+from ..storage.warming import ColdReadDetector
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,
@@ -63,9 +63,9 @@ class Groups:
         """The size of the records that were read by key, for each group."""
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
-        self.get_warming = Warming(engine=engine, now=clock.now)
-        self.page_warming = Warming(engine=engine, now=clock.now)
-        self.seek_warming = Warming(engine=engine, now=clock.now)
+        self.get_warming = ColdReadDetector(engine=engine, now=clock.now)
+        self.page_warming = ColdReadDetector(engine=engine, now=clock.now)
+        self.seek_warming = ColdReadDetector(engine=engine, now=clock.now)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas

@@ -34,7 +34,7 @@ never get an outcome if each attempt began anew."""
 
 
 @dataclass(slots=True, eq=False)
-class Preparation:
+class CommandPreparation:
     """A command that is not proposed yet. `outcomes` has a future for each retry; `attempt` is a transaction's."""
 
     command_id: CommandId
@@ -65,19 +65,19 @@ class Preparations:
     def __init__(
         self, *, replica_set: ReplicaSet, admission: CommandAdmission, clock: Clock, work_max: int, bytes_max: int
     ) -> None:
-        self.by_group: dict[int, deque[Preparation]] = {}
+        self.by_group: dict[int, deque[CommandPreparation]] = {}
         self._replica_set = replica_set
         self._admission = admission
         self._clock = clock
         self._new_slice = partial(Slice, now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
         self._bytes_max = bytes_max
-        self._by_id: dict[CommandId, Preparation] = {}
+        self._by_id: dict[CommandId, CommandPreparation] = {}
         self._bytes = 0
-        self._memory_holder: Preparation | None = None
+        self._memory_holder: CommandPreparation | None = None
         self._inline_slice = IterationSlice(now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
         """What `start` may still do in this iteration of the event loop."""
 
-    def start(self, preparation: Preparation, *, keeps_order: bool) -> asyncio.Future[Applied]:
+    def start(self, preparation: CommandPreparation, *, keeps_order: bool) -> asyncio.Future[Applied]:
         """Run the steps of a command, now or later, and return its outcome.
 
         With `keeps_order` it does not overtake the waiting commands of its group. Raises Overloaded and what the steps
@@ -133,7 +133,7 @@ class Preparations:
             if self.by_group:
                 asyncio.get_running_loop().call_soon(self._run_slice)
 
-    def _continue_first(self, queue: deque[Preparation], slice_: Slice) -> bool:
+    def _continue_first(self, queue: deque[CommandPreparation], slice_: Slice) -> bool:
         """Continue the first command of a queue, and remove it if it has ended. Returns whether it has.
 
         One that must wait for memory ends the slice of its group, so that the groups also take turns in that.
@@ -164,7 +164,7 @@ class Preparations:
                     first.steps.close()  # the traceback of its error would keep them
         return has_ended
 
-    def _take_memory(self, preparation: Preparation) -> bool:
+    def _take_memory(self, preparation: CommandPreparation) -> bool:
         """Whether a command may go on: it needs no turn for memory, or has it now."""
         if not preparation.needs_memory:
             return True

@@ -61,7 +61,7 @@ from .pending import (
     only_copy_damaged,
 )
 from .predictions import Predictions
-from .preparations import Preparation, Preparations, Steps
+from .preparations import CommandPreparation, Preparations, Steps
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop
 
@@ -208,7 +208,9 @@ class Proposals:
             parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
             attempt = b"" if parsed.step is None else parsed.step.attempt
-            preparation = Preparation((group, xxh3_64_digest(encoded)), len(encoded), parsed.operations, steps, attempt)
+            preparation = CommandPreparation(
+                (group, xxh3_64_digest(encoded)), len(encoded), parsed.operations, steps, attempt
+            )
             return self.preparations.start(preparation, keeps_order=keeps_order)
         logged = wrap_command(encoded, stamp, ()) if stamp else encoded
         if isinstance(command, ParsedCommand):

@@ -63,7 +63,7 @@ EMPTY_REPLICA_BYTES = KIB
 
 
 @dataclass(slots=True)
-class RecordSample:
+class SizeSample:
     """Weighted sums over some records of a group, and its state at that time."""
 
     state: GroupState
@@ -118,7 +118,7 @@ class ReplicaSizes:
         self._engine = engine
         self._state_machines = state_machines
         self._clock = clock
-        self._samples: dict[int, RecordSample] = {}
+        self._samples: dict[int, SizeSample] = {}
         self._wanted: dict[int, asyncio.Event] = {}
         """By group, the event that is set when its sample has been drawn."""
         self._is_wanted = asyncio.Event()
@@ -185,8 +185,8 @@ class ReplicaSizes:
             self._wanted[group] = asyncio.Event()
             self._is_wanted.set()
 
-    def _sample_of(self, group: int) -> RecordSample:
-        return self._samples.get(group) or RecordSample(GroupState())
+    def _sample_of(self, group: int) -> SizeSample:
+        return self._samples.get(group) or SizeSample(GroupState())
 
     def _is_outdated(self, group: int, age_s: float) -> bool:
         machine, sample = self._state_machines.get(group), self._sample_of(group)
@@ -206,7 +206,7 @@ class ReplicaSizes:
         machine = self._state_machines.get(group)
         if machine is None:
             return
-        sample = RecordSample(GroupState.FromString(machine.state.SerializeToString()))
+        sample = SizeSample(GroupState.FromString(machine.state.SerializeToString()))
         fitting = SAMPLED_BYTES * machine.state.keys // max(1, machine.state.bytes)
         ranges_max = min(max(SAMPLED_RANGES_MIN, fitting), SAMPLED_RANGES_MAX)
         steps = sample_rows(self._engine, *kind_range(Kind.ROW, group), ranges_max=ranges_max)

@@ -74,7 +74,7 @@ from .pending import (
 )
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
-from .tallies import Tallies
+from .tallies import UsageCounters
 from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05
@@ -296,7 +296,7 @@ class Replication:
         return self._support
 
     @property
-    def tallies(self) -> Tallies:
+    def tallies(self) -> UsageCounters:
         return self._applier.tallies
 
     @property

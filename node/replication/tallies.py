@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
-from ..own_records.saved_tallies import TALLY_PREFIX, SavedTally
+from ..own_records.saved_tallies import USAGE_COUNTER_PREFIX, SavedUsageCounter
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import Slice
 from ..statemachine.contract import StateMachine
@@ -37,7 +37,7 @@ _OVERHEAD_BYTES = PREFIX_BYTES + ENTRIES_AT
 
 
 @dataclass(slots=True)
-class Tally:
+class UsageCounter:
     """The usage counter of one prefix in one replica.
 
     `used_bytes` covers the rows before the stored key `position`, which reaches `end` when all are read. `machine`
@@ -55,14 +55,14 @@ class Tally:
         return self.position == self.end
 
 
-class Tallies:
+class UsageCounters:
     """The usage counters of a node. `machines` has the state machines of its healthy replicas."""
 
     def __init__(self, engine: Engine, machines: Mapping[int, StateMachine]) -> None:
         self.prefixes: tuple[bytes, ...] = ()
         self._engine = engine
         self._machines = machines
-        self._tallies: dict[bytes, Tally] = {}
+        self._tallies: dict[bytes, UsageCounter] = {}
         """The counters, by the stored key with which their rows begin."""
         self._lengths: list[int] = []
         """The distinct lengths of those keys, ascending."""
@@ -84,13 +84,13 @@ class Tallies:
         if self.prefixes and self._counted_machines != self._machines:
             self._renew()
 
-    def of(self, group: int, prefix: bytes) -> Tally:
+    def of(self, group: int, prefix: bytes) -> UsageCounter:
         """The counter of a prefix in a healthy replica of a partition. Call `follow_replicas` after the last await."""
         tally = self._tallies[row_key(group, prefix)]
         assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
         return tally
 
-    def resume(self, saved: Mapping[bytes, SavedTally | None]) -> None:
+    def resume(self, saved: Mapping[bytes, SavedUsageCounter | None]) -> None:
         """Continue from the stored counters that match the rows. Call it before the replicas apply anything."""
         self.follow_replicas()
         readable = sorted((each.serial, start, each) for start, each in saved.items() if each is not None)
@@ -114,13 +114,13 @@ class Tallies:
 
     def _renew(self) -> None:
         self._counted_machines = dict(self._machines)
-        tallies: dict[bytes, Tally] = {}
+        tallies: dict[bytes, UsageCounter] = {}
         for group, machine in self._counted_machines.items():
             for prefix in self.prefixes if group != SYSTEM_GROUP else ():
                 start = row_key(group, prefix)
                 tally = self._tallies.get(start)
                 if tally is None or tally.machine is not machine:
-                    tally = Tally(group, machine, *row_ranges([group], keys_with_prefix(prefix))[0])
+                    tally = UsageCounter(group, machine, *row_ranges([group], keys_with_prefix(prefix))[0])
                     self._unsaved[group][start] = None
                 tallies[start] = tally
         for start, tally in self._tallies.items():
@@ -183,9 +183,11 @@ class Tallies:
         for start in starts:
             tally = self._tallies.get(start)
             saved = (
-                None if tally is None else SavedTally(self._serial, state, tally.position, tally.used_bytes).encode()
+                None
+                if tally is None
+                else SavedUsageCounter(self._serial, state, tally.position, tally.used_bytes).encode()
             )
-            changes[TALLY_PREFIX + start] = saved
+            changes[USAGE_COUNTER_PREFIX + start] = saved
 
     def _save(self, group: int) -> None:
         """Store a group's unsaved counters. Call `follow_replicas` after the last await. Raises EngineFailed."""
@@ -212,13 +214,13 @@ class Tallies:
                 self.follow_replicas()
                 self._save(group)
 
-    def _read_slice(self, tally: Tally) -> None:
+    def _read_slice(self, tally: UsageCounter) -> None:
         slice_ = Slice()
         while not (tally.is_complete or slice_.is_over):
             self._read_rows(tally)
             slice_.spend(WORK_PER_STEP)
 
-    def _read_rows(self, tally: Tally) -> None:
+    def _read_rows(self, tally: UsageCounter) -> None:
         rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_READ, bytes_max=BYTES_PER_READ)
         tally.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
         is_cut = len(rows) == ROWS_PER_READ or sum([len(stored) for _, stored in rows]) >= BYTES_PER_READ

@@ -41,8 +41,8 @@ from ..runtime.histogram import Histogram
 from ..statemachine.cost import stored_bytes
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
-from ..storage.warming import Warming
-from .applier import AppliedEntry, Applier, EntryToApply, warm_entries
+from ..storage.warming import ColdReadDetector
+from .applier import AppliedEntry, Applier, EntryToApply, prefetch_entries
 from .commit_stages import EntryTimer
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
@@ -125,7 +125,7 @@ class WriteLoop:
         self._applier = applier
         self._admission = admission
         self._transport = transport
-        self.warming = Warming(engine=engine, now=clock.now)
+        self.warming = ColdReadDetector(engine=engine, now=clock.now)
         self._sync_wait = SyncWait(applier.config.sync_wait_s_max)
         self._outbox: list[Outbound] | None = None
         """The messages of a step of the cycle, which leave together. None between the steps."""
@@ -273,7 +273,7 @@ class WriteLoop:
             self._wake.set()
 
     async def _warm(self, slice_: Sequence[EntryToApply]) -> None:
-        if await warm_entries(self._engine, self.warming, slice_):
+        if await prefetch_entries(self._engine, self.warming, slice_):
             self._finish_sync()  # or a long cycle would look like a stuck sync, and leaderships would move
 
     async def _apply_backlog(self) -> None:

@@ -18,7 +18,7 @@ from ..replication.replication import Replication
 from ..storage.engine import Row
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, row_key
 from .differences import Difference
-from .digests import LocalDigests, NotCompared, RangeDigest, is_single_key
+from .digests import LocalDigests, NotCompared, ReplicaDigest, is_single_key
 
 REQUEST_S_MAX = 15.0
 """Covers a peer's lag, and reading a range at the pacer's lowest rate."""
@@ -87,7 +87,7 @@ class ReplicaComparison:
             reply.digest.known_minorities.extend(sorted(self._known_minorities(request.digest.group)))
         return reply
 
-    async def ask(self, peer: str, own: RangeDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
+    async def ask(self, peer: str, own: ReplicaDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
         """Whether a peer has the same records as a sealed digest, and its reply."""
         if not self.is_enabled:
             raise NotCompared("the feature level is too low")
@@ -283,7 +283,7 @@ class GroupComparison:
     """Compares the records that one scrub reads from one replica, so that this node does not read them twice."""
 
     def __init__(
-        self, *, comparison: ReplicaComparison, digest: RangeDigest, is_requested: bool, asks_all: bool
+        self, *, comparison: ReplicaComparison, digest: ReplicaDigest, is_requested: bool, asks_all: bool
     ) -> None:
         self.group = digest.group
         self._comparison = comparison

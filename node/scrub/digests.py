@@ -52,7 +52,7 @@ def is_single_key(bounds: Bounds) -> bool:
     return bounds.end == bounds.start + b"\x00"
 
 
-class RangeDigest:
+class ReplicaDigest:
     """The digest of the stored records within `bounds`, which grow as the range is read."""
 
     def __init__(self, *, engine: Engine, group: int, state_machine: StateMachine) -> None:
@@ -154,12 +154,12 @@ class LocalDigests:
         """The groups whose replica may be about to be rebuilt, so that no peer must rely on it."""
 
     @contextmanager
-    def following(self, group: int) -> Iterator[RangeDigest]:
+    def following(self, group: int) -> Iterator[ReplicaDigest]:
         """An empty digest that applied entries update during the block. Raises NotCompared."""
         state_machine = self._replica_set.state_machines.get(group)
         if state_machine is None:
             raise NotCompared("there is no healthy replica")
-        digest = RangeDigest(engine=self._engine, group=group, state_machine=state_machine)
+        digest = ReplicaDigest(engine=self._engine, group=group, state_machine=state_machine)
         observers = self._observers.setdefault(group, [])
         observers.append(digest.follow)
         try:
@@ -169,7 +169,7 @@ class LocalDigests:
             if not observers:
                 del self._observers[group]
 
-    async def read(self, digest: RangeDigest, bounds: Bounds, *, is_requested: bool) -> None:
+    async def read(self, digest: ReplicaDigest, bounds: Bounds, *, is_requested: bool) -> None:
         """Read a range, or its beginning if it is too large, and seal the digest. Raises NotCompared."""
         if is_single_key(bounds) and any(checksum_problem(stored) for _, stored in self._engine.scan(*bounds, limit=1)):
             raise NotCompared("the record is corrupt")  # this node's scrub repairs that without an operator
@@ -185,7 +185,7 @@ class LocalDigests:
                 await throttle.spend(0, now - began_at)
         digest.seal()
 
-    async def wait_for(self, digest: RangeDigest, index_min: int) -> int:
+    async def wait_for(self, digest: ReplicaDigest, index_min: int) -> int:
         """Return the latest index of a sealed digest, once that is at least `index_min`. Raises NotCompared."""
         give_up_at = self._clock.now() + self._lag_s_max
         while self._replica_set.state_machines.get(digest.group) is digest.state_machine:

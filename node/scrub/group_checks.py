@@ -29,7 +29,7 @@ from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_ch
 from ..storage.engine import EngineView, Row
 from ..storage.keyspace import PREFIX_BYTES, Kind, dedupe_key, group_of, state_key
 from .record_checks import check_records
-from .steps import Checking, DamagedPart, Decode, ScrubFinding, ScrubStep, abbreviate, check_single, parse, size_of
+from .steps import CheckContext, DamagedPart, Decode, ScrubFinding, ScrubStep, abbreviate, check_single, parse, size_of
 from .sweep import COUNTED_KINDS, ENTRY_KINDS, Sweep, entries_end, listed_entries
 
 PORTION_ROWS_MIN = 32
@@ -50,7 +50,7 @@ def portion_rows(bytes_per_s: int) -> int:
     return min(max(rows, PORTION_ROWS_MIN), PORTION_ROWS_MAX)
 
 
-def check_group(checking: Checking, sweep: Sweep, rows_max: int = PORTION_ROWS_MAX) -> Sliced[None]:
+def check_group(checking: CheckContext, sweep: Sweep, rows_max: int = PORTION_ROWS_MAX) -> Sliced[None]:
     """Continue a sweep to its end. The caller must pass every write to `Sweep.follow`."""
     with closing(checking.open_view()) as view:
         state_step = check_state(view, sweep.group)
@@ -68,7 +68,7 @@ def check_group(checking: Checking, sweep: Sweep, rows_max: int = PORTION_ROWS_M
     yield checking.report(ScrubStep(0, 0, findings))
 
 
-def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
+def check_row_portion(checking: CheckContext, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
     """Check the next portion of rows that have values. None at the end of the current kind."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
@@ -94,7 +94,7 @@ def check_row_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced
     return ScrubStep(len(rows), size, findings)
 
 
-def check_entry_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
+def check_entry_portion(checking: CheckContext, sweep: Sweep, rows_max: int) -> Sliced[ScrubStep | None]:
     """Check the next portion of index or expiry entries. None at the end of the current kind."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
@@ -111,7 +111,7 @@ def check_entry_portion(checking: Checking, sweep: Sweep, rows_max: int) -> Slic
     return ScrubStep(len(entries), sum(map(len, entries)))
 
 
-def compare_counters(checking: Checking, sweep: Sweep) -> None:
+def compare_counters(checking: CheckContext, sweep: Sweep) -> None:
     """Compare the state's counters with the rows of the current kind, once all of them have been read."""
     kind = sweep.kinds[0]
     with closing(checking.open_view()) as view:
@@ -214,7 +214,7 @@ def readable_catalog(view: EngineView, group: int) -> Outline | None:
         return None
 
 
-def check_entries(checking: Checking, entries: Sequence[bytes], kind: Kind) -> Sliced[None]:
+def check_entries(checking: CheckContext, entries: Sequence[bytes], kind: Kind) -> Sliced[None]:
     """Look up the suspect index or expiry entries found in rows of this kind, to name the key behind a wrong sum.
 
     An entry and its record are compared in one view. They change in one batch unless the record is marked as postponed,

@@ -13,7 +13,7 @@ from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, Row
 from ..storage.keyspace import Bounds, Kind
 from .progress import unread
-from .steps import Checking, DamagedPart, Decode, ScrubFinding, ScrubStep, check_single, occupied, parse, size_of
+from .steps import CheckContext, DamagedPart, Decode, ScrubFinding, ScrubStep, check_single, occupied, parse, size_of
 
 CHECKED_ROW_WORK = KIB
 
@@ -23,7 +23,7 @@ DECODED_BYTES_MAX = 256 * KIB
 CheckRows: TypeAlias = Callable[[Sequence[Row]], ScrubStep]
 
 
-def check_log_and_vote(checking: Checking, group: int, rest: Bounds | None) -> Sliced[None]:
+def check_log_and_vote(checking: CheckContext, group: int, rest: Bounds | None) -> Sliced[None]:
     """Verify the log, the vote and the record that every replica has."""
     vote, replica = keyspace.vote_key(group), keyspace.replica_key(group)
     with closing(checking.open_view()) as view:
@@ -47,13 +47,13 @@ def check_log_and_vote(checking: Checking, group: int, rest: Bounds | None) -> S
     yield from check_range(checking, keyspace.kind_range(Kind.LOG, group), check_entries, rest)
 
 
-def check_node_records(checking: Checking) -> Sliced[None]:
+def check_node_records(checking: CheckContext) -> Sliced[None]:
     """Verify the checksums of the node's own records."""
     start = keyspace.node_key("")
     yield from check_range(checking, Bounds(start, prefix_end(start)), check_node_rows)
 
 
-def check_range(checking: Checking, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> Sliced[None]:
+def check_range(checking: CheckContext, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> Sliced[None]:
     """Verify all rows that a range contains now. Each slice has its own view."""
     with closing(checking.open_view()) as view:
         start, end = occupied(view, unread(bounds, rest))

@@ -18,7 +18,7 @@ from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
-from ..own_records.saved_tallies import TALLY_PREFIX
+from ..own_records.saved_tallies import USAGE_COUNTER_PREFIX
 from ..replication.log_clocks import CLOCKS_KEY
 from ..replication.pacer import Job
 from ..replication.replicas import ReplicaSet
@@ -36,7 +36,7 @@ from .differences import difference_text
 from .group_checks import check_group, portion_rows
 from .node_checks import check_log_and_vote, check_node_records, is_damaged
 from .progress import SCRUB_KEY, Damage, FailedComparisons, ScrubPass, ScrubRecord, Stage
-from .steps import LOOP_SHARE, Checking, DamagedPart, ScrubFinding, ScrubStep
+from .steps import LOOP_SHARE, CheckContext, DamagedPart, ScrubFinding, ScrubStep
 from .sweep import Sweep
 
 FIRST_PASS_DELAY_S = 60.0
@@ -400,7 +400,7 @@ class Scrubber:
         self, scrub_pass: ScrubPass, group: int | None, rows_max: int
     ) -> AsyncGenerator[ScrubStep, None]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""
-        checking = Checking(self._engine.snapshot, self._clock.now)
+        checking = CheckContext(self._engine.snapshot, self._clock.now)
         for check, record in self._local_checks(checking, scrub_pass, group, rows_max):
             with closing(check), self._comparing(scrub_pass, group if record is not None else None) as compared:
                 checking.observe_records = None if compared is None else compared.add
@@ -482,7 +482,7 @@ class Scrubber:
         )
 
     def _local_checks(
-        self, checking: Checking, scrub_pass: ScrubPass, group: int | None, rows_max: int
+        self, checking: CheckContext, scrub_pass: ScrubPass, group: int | None, rows_max: int
     ) -> Iterator[tuple[Sliced[None], ReplicaRecord | None]]:
         """The checks of one group, or of the node's own records. The check of rows comes with its replica's record."""
         if group is None:
@@ -532,7 +532,9 @@ class Scrubber:
         if finding.stored_key in (SCRUB_KEY, SWEEP_KEY):
             self.save()
             return REWRITTEN
-        if finding.stored_key.startswith((TALLY_PREFIX, CLOCKS_KEY)):  # stored again soon, and a start can do without
+        if finding.stored_key.startswith(
+            (USAGE_COUNTER_PREFIX, CLOCKS_KEY)
+        ):  # stored again soon, and a start can do without
             self._engine.write(WriteBatch({finding.stored_key: None}))
             return "discarded"
         if finding.part is DamagedPart.NODE:

@@ -61,7 +61,7 @@ class ScrubStep(NamedTuple):
 
 
 @dataclass(slots=True)
-class Checking:
+class CheckContext:
     """The context of a check: how it reads, and where it leaves the result of a slice."""
 
     open_view: OpenView

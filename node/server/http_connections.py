@@ -23,7 +23,7 @@ from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
 from .admission.unchecked_bytes import UncheckedBytes
-from .direct.front import DirectFront
+from .direct.front import DirectServer
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
 from .rest.problems import malformed, problem_response
@@ -166,7 +166,7 @@ class UndecidedConnection(asyncio.Protocol):
     _timer: asyncio.TimerHandle
 
     def __init__(
-        self, *, server: web.Server, direct: DirectFront, unchecked: UncheckedBytes, undecided: set[asyncio.Transport]
+        self, *, server: web.Server, direct: DirectServer, unchecked: UncheckedBytes, undecided: set[asyncio.Transport]
     ) -> None:
         self._undecided = undecided
         self._server = server
@@ -207,7 +207,7 @@ async def serving_http(
     listeners: Sequence[socket.socket],
     context: ssl.SSLContext | None,
     memory: MemoryBudget | None = None,
-    direct: DirectFront | None = None,
+    direct: DirectServer | None = None,
 ) -> AsyncIterator[None]:
     """Accept connections during the block. `rest` gets the requests of the REST API, and `application` all others.
 

@@ -207,7 +207,7 @@ METHODS: Final = {method.name: method for method in (
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
-           check=rights.check_ticket, takes_user=True, is_rate_limited=False,
+           check=rights.check_turn, takes_user=True, is_rate_limited=False,
            check_lists=check_key_count, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{TURNS}/EndTurn", turns_pb2.EndTurnRequest, lambda node: node.gateway.turns.end,
            check=anybody, takes_user=True, is_rate_limited=False),

@@ -31,7 +31,7 @@ class HoldReason(StrEnum):
     REPEATING = "REPEATING"
 
 
-class Obstacle(NamedTuple):
+class TransferObstacle(NamedTuple):
     reason: HoldReason
     message: str
 
@@ -174,7 +174,7 @@ class SnapshotNeed:
     offered_at: float
     progress_at: float
     """When the replica last got nearer to its rows, or waited only for other transfers."""
-    obstacle: Obstacle | None = None
+    obstacle: TransferObstacle | None = None
     """What it has waited for since then."""
     attempts: int = 0
     """Installations that have begun to write."""

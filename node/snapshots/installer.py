@@ -11,7 +11,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
-from ..datadir.disk_space import NoRoom, Reservation, Reserve
+from ..datadir.disk_space import NoRoom, Reserve, TransferReservation
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
 from ..replication.replica_sizes import size_on
 from ..replication.replicas import ReplicaSet
@@ -23,8 +23,8 @@ from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import INSTALLING
 from ..storage.tables import TableFailed
 from .chunks import InvalidChunk, snapshot_ranges
-from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
-from .progress import TransferLog, describe_copy
+from .installation import HoldReason, Installation, InstallCounts, SnapshotNeed, TransferObstacle
+from .progress import TransferLog, describe_transfer
 from .source import COPY_KEEP_S
 from .table_receiver import SYNC_S_MAX, TableReceiver
 from .throttle import SnapshotThrottle
@@ -104,7 +104,7 @@ class SnapshotInstaller:
         self._targets_of = targets_of
         self._needs: dict[int, SnapshotNeed] = {}
         self._queue: dict[int, None] = {}
-        self._reservations: dict[int, Reservation] = {}
+        self._reservations: dict[int, TransferReservation] = {}
         self._receivers: dict[int, TableReceiver] = {}
         self._offer_received = asyncio.Event()
         self._offer_blocked = asyncio.Event()
@@ -123,7 +123,7 @@ class SnapshotInstaller:
         now = self._clock.now()
         writing = {group: self.counts.running[group] for group in self._reservations}
         return [
-            describe_copy(group, need, writing.get(group), now)
+            describe_transfer(group, need, writing.get(group), now)
             for group, need in self._needs.items()
             if not need.is_met and self._is_needed(group)
         ]
@@ -254,7 +254,7 @@ class SnapshotInstaller:
         is_busy = refusal is SnapshotRefusal.BUSY
         if not (is_busy and installation.is_repair_only):  # such a move merely keeps waiting
             self.counts.aborted += 1
-        need.obstacle = Obstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))
+        need.obstacle = TransferObstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))
         if group in self._reservations:
             need.last_failure = str(reason)
         need.has_table_failed |= isinstance(reason, TableFailed)
@@ -301,7 +301,7 @@ class SnapshotInstaller:
             try:
                 await self._receive_stream(installation)
             except SessionEnded as error:
-                need.obstacle = Obstacle(HoldReason.NO_DATA, f"no chunk arrives from its source: {error}")
+                need.obstacle = TransferObstacle(HoldReason.NO_DATA, f"no chunk arrives from its source: {error}")
             else:
                 return
             self._check_replica(installation)
@@ -387,10 +387,12 @@ class SnapshotInstaller:
         need = self._needs[installation.group]
         await self._take_room(installation, size)
         while self._engine.compaction_backlog() > BACKLOG_COPIED_MAX:
-            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "the engine is written to faster than it can compact")
+            need.obstacle = TransferObstacle(
+                HoldReason.SLOW_DISK, "the engine is written to faster than it can compact"
+            )
             await self._clock.sleep(BACKLOG_CHECK_S)
         if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
-            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "a sync of the disk does not end")
+            need.obstacle = TransferObstacle(HoldReason.SLOW_DISK, "a sync of the disk does not end")
             await self._synced.wait()
             self._unsynced_bytes = 0
             self._synced = self._replica_set.request_sync()
@@ -400,7 +402,7 @@ class SnapshotInstaller:
         self._engine.write(batch)
         worked_s = self._clock.now() - began
         if installation.table_part:
-            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "a table file is still being stored")
+            need.obstacle = TransferObstacle(HoldReason.SLOW_DISK, "a table file is still being stored")
             await self._receivers[installation.group].store(installation.table_part)
         else:
             self._unsynced_bytes += size

@@ -30,7 +30,7 @@ CHANGED_ROW_COST = 2
 """A changed row counts as this many rows of a chunk, because it has no neighbours in the engine."""
 
 
-class LiveCopy:
+class LiveTransfer:
     """The source's side of one snapshot transfer. `note` must get each write of the engine that `reader` reads."""
 
     def __init__(self, *, copy_id: int, group: int, reader: Reader, tables: TableWalk | None = None) -> None:

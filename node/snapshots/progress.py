@@ -5,7 +5,7 @@ from math import ceil
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ..runtime.events import EventLog
-from .installation import HoldReason, Installation, Obstacle, SnapshotNeed
+from .installation import HoldReason, Installation, SnapshotNeed, TransferObstacle
 
 HELD_S = 5.0
 """A transfer without progress for this long is reported as held up. Shorter pauses, as for a sync, are normal."""
@@ -19,7 +19,7 @@ STALLED_ATTEMPTS = 3
 OUTRUN_REMEDY = "write less for a while, or give its source and target more bandwidth, CPU or disk throughput"
 
 
-def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
+def describe_transfer(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
     """The status of a replica's snapshot transfer. `running` is the installation that has begun to write, if any."""
     copy = CopyState(group=group, source_id=need.other_source or need.source, attempts=need.attempts)
     idle_s = now - need.progress_at
@@ -49,10 +49,10 @@ def describe_copy(group: int, need: SnapshotNeed, running: Installation | None, 
     return copy
 
 
-def obstacle_of(need: SnapshotNeed, running: Installation | None, now: float) -> Obstacle:
+def obstacle_of(need: SnapshotNeed, running: Installation | None, now: float) -> TransferObstacle:
     if running is None and now - need.offered_at >= HELD_S:
-        return Obstacle(HoldReason.NO_LEADER, "no leader offers a snapshot")
-    return need.obstacle or Obstacle(HoldReason.NO_DATA, "it waits for its source or for the rate limit")
+        return TransferObstacle(HoldReason.NO_LEADER, "no leader offers a snapshot")
+    return need.obstacle or TransferObstacle(HoldReason.NO_DATA, "it waits for its source or for the rate limit")
 
 
 class TransferLog:

@@ -20,7 +20,7 @@ from ..storage.keyspace import state_key
 from . import table_walk
 from .brake import Brake
 from .chunks import SnapshotRows, make_chunk
-from .live_copy import LiveCopy
+from .live_copy import LiveTransfer
 from .precedence import Precedence
 from .race import Race
 from .table_receiver import SYNC_S_MAX
@@ -87,13 +87,13 @@ class ViewTransfer:
 
 
 @dataclass(eq=False)
-class ServedCopy:
+class ServedTransfer:
     """A transfer that is being sent, or that waits for its stream to be resumed."""
 
     id: int
     peer_id: str
     group: int
-    copy: LiveCopy | ViewTransfer
+    copy: LiveTransfer | ViewTransfer
     state_machine: StateMachine
     """The replica's state machine at the start. While the replica keeps it, only group commits change the rows."""
     brake: Brake
@@ -131,7 +131,7 @@ class SnapshotSource:
         self._warn = warn
         self._throttle = throttle
         self._changed_bytes_max = changed_bytes_max
-        self._copies: dict[int, ServedCopy] = {}
+        self._copies: dict[int, ServedTransfer] = {}
         self._is_closed = False
         self.bytes_sent = 0
 
@@ -152,7 +152,7 @@ class SnapshotSource:
             for served in list(self._copies.values()):
                 if served.kept_until is not None and self._clock.now() >= served.kept_until:
                     self._close(served, "it was not resumed in time")
-                elif isinstance(served.copy, LiveCopy):
+                elif isinstance(served.copy, LiveTransfer):
                     served.copy.check_export(has_room=has_room_for_checkpoints(self._replication))
 
     def close(self) -> None:
@@ -176,14 +176,14 @@ class SnapshotSource:
             while not is_last:
                 if served.stream is not stream:
                     raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream has taken over the transfer")
-                if isinstance(served.copy, LiveCopy) and not served.copy.prepare():
+                if isinstance(served.copy, LiveTransfer) and not served.copy.prepare():
                     await self._clock.sleep(PART_POLL_S)
                     continue
                 began = self._clock.now()
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
                 worked_s = self._clock.now() - began
-                if isinstance(served.copy, LiveCopy):
+                if isinstance(served.copy, LiveTransfer):
                     worked_s += CHILD_CPU_WEIGHT * served.copy.child_cpu_s
                 yield chunk
                 is_last = chunk.is_last
@@ -194,19 +194,19 @@ class SnapshotSource:
         finally:
             if served.stream is stream:
                 served.brake.reset()
-                is_live = isinstance(served.copy, LiveCopy)
+                is_live = isinstance(served.copy, LiveTransfer)
                 served.kept_until = self._clock.now() + (COPY_KEEP_S if is_live else VIEW_KEEP_S)
                 if is_last and not is_live:  # such a target releases nothing
                     self._close(served, "it is complete")
 
-    async def _yield_to_writers(self, served: ServedCopy) -> None:
+    async def _yield_to_writers(self, served: ServedTransfer) -> None:
         if served.is_repair or served.group not in self._replica_set.replicas:
             return
         are_delayed = self._precedence.are_writers_delayed(served.group, self._clock.now())
         if pause_s := served.race.next_pause_s(are_writers_delayed=are_delayed):
             await self._clock.sleep(pause_s)
 
-    def _next_chunk(self, served: ServedCopy) -> SnapshotChunk:
+    def _next_chunk(self, served: ServedTransfer) -> SnapshotChunk:
         """The next chunk, with the sizes and flags for the target. Raises SnapshotRefused, which ends the stream."""
         copy, group = served.copy, served.group
         if self._replica_set.state_machines.get(group) is not served.state_machine:
@@ -240,9 +240,9 @@ class SnapshotSource:
         return chunk
 
     def _note_write(self, batch: WriteBatch) -> None:
-        held_bytes: dict[ServedCopy, int] = {}
+        held_bytes: dict[ServedTransfer, int] = {}
         for served in self._copies.values():
-            if isinstance(served.copy, LiveCopy):
+            if isinstance(served.copy, LiveTransfer):
                 chunks = served.copy.note(batch)
                 served.brake.count_written(chunks)
                 served.race.count_written(chunks)
@@ -251,7 +251,7 @@ class SnapshotSource:
             largest = max(held_bytes, key=held_bytes.__getitem__)
             self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
 
-    def _open(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+    def _open(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """A new transfer for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
         group, engine = request.group, self._replica_set.engine
         for earlier in list(self._copies.values()):
@@ -265,14 +265,14 @@ class SnapshotSource:
             )
         self._make_room(peer_id, request)
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        copy: LiveCopy | ViewTransfer
+        copy: LiveTransfer | ViewTransfer
         if request.accepts_changes:
-            copy = LiveCopy(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
+            copy = LiveTransfer(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
         else:
             copy = ViewTransfer(copy_id=copy_id, group=group, view=engine.snapshot())
         self._write_loop.observe_batch = self._note_write
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
-        served = ServedCopy(
+        served = ServedTransfer(
             copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake, Race(self._clock.now())
         )
         self._copies[copy_id] = served
@@ -307,7 +307,7 @@ class SnapshotSource:
         if len(self._copies) >= 2 * STREAMS_MAX:
             self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted or outrun transfers")
 
-    def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+    def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """Rewind a transfer to the last chunk that the peer has. Raises SnapshotRefused."""
         served = self._find(peer_id, request)
         if not served.copy.rewind(request):
@@ -315,14 +315,14 @@ class SnapshotSource:
             raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
         return served
 
-    def _find(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+    def _find(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """The transfer that a peer has read a part of. Raises SnapshotRefused if it was closed."""
         served = self._copies.get(request.view)
         if served is None or (served.peer_id, served.group) != (peer_id, request.group):
             raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted or abandoned the transfer")
         return served
 
-    def _close(self, served: ServedCopy, reason: str) -> None:
+    def _close(self, served: ServedTransfer, reason: str) -> None:
         if self._copies.pop(served.id, None) is None:
             return
         served.closed_because = reason

@@ -48,7 +48,7 @@ class ReadStep(NamedTuple):
     size: int
 
 
-class Instants:
+class ConsistentSnapshots:
     """The consistent snapshots of one partition."""
 
     def __init__(self, group: int, state: GroupState) -> None:

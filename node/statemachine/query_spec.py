@@ -39,7 +39,7 @@ Edges: TypeAlias = Sequence[bytes]
 """The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
 
 
-class Branch(Struct, frozen=True):
+class IndexBranch(Struct, frozen=True):
     """The part of an index that serves one branch of an `$or`. An order begins after its `merged_fields`."""
 
     index: str
@@ -67,7 +67,7 @@ class Source(Struct, frozen=True):
     """The ids that the gateway has assumed for declared indexes."""
     outdated_from: int = 0
     """A group whose catalog has this version, or a later one, sends that instead of an answer."""
-    united: Sequence[Branch] = ()
+    united: Sequence[IndexBranch] = ()
     """If there are any, `index` and `ranges` stand for these together (united_indexes.py)."""
     order_fields: int = 0
     """Unless 0, the `united` indexes are merged in the order of this many fields."""

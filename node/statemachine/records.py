@@ -47,7 +47,7 @@ from .evaluation import PlainOperation, Refused, to_plain_operation
 from .expiry import ExpiryIndex, as_live, expiry_after_write, expiry_time_ms
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
-from .instants import Instants
+from .instants import ConsistentSnapshots
 from .journals import Journals
 from .locks import Wanted, wanted_locks
 from .modes import adopt_mode, is_refused
@@ -118,7 +118,7 @@ class RecordStateMachine:
         self.history = History(group, state)
         self.parts = Parts(group=group, state=state, reader=reader)
         self.indexes = DeclaredIndexes(group=group, state=state, parts=self.parts)
-        self.instants = Instants(group, state)
+        self.instants = ConsistentSnapshots(group, state)
         self.journals = Journals(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._unique = UniqueEntries(group=group, state=state, indexes=self.indexes)

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from ...api._internal.host import system
-from ...api._internal.host.durability import make_folder, open_for_locking
+from ...api._internal.host.durability import make_directory, open_for_locking
 
 
 class FolderError(Exception):
@@ -20,7 +20,7 @@ class FolderInUse(FolderError):
     """Another process has locked the directory."""
 
 
-class FolderLock:
+class DirectoryLock:
     """Creates a directory if it is missing, and locks it for this process until `release`.
 
     Raises FolderError if the directory can't be created or written, or if another process, named in the message, has
@@ -30,7 +30,7 @@ class FolderLock:
     def __init__(self, folder: Path, file_name: str) -> None:
         self._folder = folder
         try:
-            make_folder(folder)
+            make_directory(folder)
             self._file = open_for_locking(folder / file_name, os.O_CREAT)
         except OSError as error:
             raise folder_error(folder, error) from error

@@ -27,7 +27,7 @@ WARM_PROBE_INTERVAL_S = 0.1
 """The interval while rows are cached. At the usual one, probes would add several percent to a request's CPU time."""
 
 
-class Warming:
+class ColdReadDetector:
     """Tracks whether one kind of reads is cold. With one tracker for all, frequent cached reads would hide cold ones.
 
     Rows count as cold from the moment at which the score of the probes reaches COLD_SCORE, until it is 0 again.

@@ -33,7 +33,7 @@ class PrefetchJob:
     turns: int = 0
 
 
-class WarmingThreads:
+class PrefetchThreads:
     """A pool of prefetching threads, started on first use. `read` must release the GIL and record its own failure.
 
     Jobs take turns after each key, so a Get does not wait for all the keys of a batch.

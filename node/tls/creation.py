@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ...api._internal.host.durability import make_folder, write_durably
+from ...api._internal.host.durability import make_directory, write_durably
 from ...api._internal.host.files import read_pem
 from ...api._internal.wire.addresses import is_host
 from .credentials import current_time
@@ -255,7 +255,7 @@ def write_certificate(files: CertificateFiles, certificate: x509.Certificate, ke
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     try:
-        make_folder(files.key.parent)
+        make_directory(files.key.parent)
         write_durably(files.key, encoded)
         write_durably(files.certificate, certificate.public_bytes(serialization.Encoding.PEM))
         files.certificate.chmod(0o644)

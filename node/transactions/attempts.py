@@ -16,8 +16,8 @@ from ...ring.feature_levels import CHECKED_GRANTS_LEVEL
 from ...ring.topology import Topology
 from ..statemachine.operations import Command
 from ..statemachine.steps import encode_positions
-from .claims import Claiming
-from .parts import AttemptParts, Preparation, TryAgain
+from .claims import AttemptClaims
+from .parts import AttemptParts, PartToPrepare, TryAgain
 from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, plan_loss, unique_changes
 from .validation import Validation
 
@@ -45,7 +45,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     reports: dict[int, Report] = {}
     gains_entries = False
     preparations = record_preparations(plan, topology.partitions)
-    claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
+    claiming = AttemptClaims(plan=plan, parts=parts, partitions=topology.partitions)
     if plan.predicted_claims and not plan.is_ordered:
         prepared = await claiming.prepare_with_predicted(preparations)
     else:
@@ -70,7 +70,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     elif gains_entries or plan.prepares_home:
         if plan.home not in reports:  # only with its report is the branch known
             plan.prepares_home = True
-            own = Preparation(plan.home, TransactionStep.Prepare(), plan.shares[plan.home])
+            own = PartToPrepare(plan.home, TransactionStep.Prepare(), plan.shares[plan.home])
             reports[plan.home] = (await parts.prepare([own], may_wait=step.may_wait))[0].report
         bind_home(decide, plan, reports[plan.home])
         await claim_for_chosen_branch(decide, plan, reports, claiming)
@@ -118,7 +118,7 @@ def bind_home(decide: TransactionStep.Decide, plan: CommitPlan, report: Report) 
 
 
 async def claim_for_chosen_branch(
-    decide: TransactionStep.Decide, plan: CommitPlan, reports: Mapping[int, Report], claiming: Claiming
+    decide: TransactionStep.Decide, plan: CommitPlan, reports: Mapping[int, Report], claiming: AttemptClaims
 ) -> None:
     """Add the grants of the branch that the comparisons choose, unless a part refuses it."""
     assert reports.keys() == plan.shares.keys(), "the branch is known only when all partitions have reported"
@@ -131,7 +131,7 @@ async def claim_for_chosen_branch(
         assert branch.refusal or is_claimed, "a unique entry without a claim"
 
 
-def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:
+def record_preparations(plan: CommitPlan, partitions: int) -> list[PartToPrepare]:
     """The parts that lock records, in the order of locks.
 
     Two attempts could wait for each other unless all take their locks in one order. That order is: the records by the
@@ -154,5 +154,5 @@ def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:
         prepare = TransactionStep.Prepare(read_keys=probed.get(group))
         if group == plan.home and not plan.shares:
             prepare.written_keys.extend(plan.keys)
-        preparations.append(Preparation(group, prepare, plan.shares.get(group)))
+        preparations.append(PartToPrepare(group, prepare, plan.shares.get(group)))
     return preparations

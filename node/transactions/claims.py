@@ -20,7 +20,7 @@ from ..replication.pending import KeysLocked
 from ..router.records import unreadable
 from ..statemachine.steps import CANDIDATES_MAX, CLAIMS_PER_PART_MAX, GRANTS_MAX, PROBES_PER_PART_MAX
 from ..statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refusal
-from .parts import AttemptParts, Preparation, Prepared, TryAgain
+from .parts import AttemptParts, PartToPrepare, Prepared, TryAgain
 from .plans import CommitPlan, ProbedClaim, group_of_key, refuse
 
 Item = TypeVar("Item")
@@ -32,7 +32,7 @@ def group_of_claim(entry: bytes, partitions: int) -> int:
     return group_of_partition(partition_of(key_of_claim(entry), partitions))
 
 
-class Claiming:
+class AttemptClaims:
     """Takes the claims of one attempt. The methods raise TryAgain and RingholdError."""
 
     def __init__(self, *, plan: CommitPlan, parts: AttemptParts, partitions: int) -> None:
@@ -45,7 +45,7 @@ class Claiming:
         self._predicted: dict[tuple[bytes, ...], Prepared] = {}
         """The parts of the predicted claims, by their entries."""
 
-    async def prepare_with_predicted(self, records: Sequence[Preparation]) -> list[Prepared]:
+    async def prepare_with_predicted(self, records: Sequence[PartToPrepare]) -> list[Prepared]:
         """Prepare the records and the predicted claims in one round. Returns the parts of the records.
 
         No decision lists a part whose claims turn out to be wrong, so it is aborted.
@@ -104,7 +104,7 @@ class Claiming:
                 grants.append(Grant(entry=entry, keys=claimed[entry]))
         # `_lock` has prepared the claims as if nobody else had their values. Where that was wrong, committing the part
         # would make the claim forget a holder. So that part only keeps the lock, and another has the right keys.
-        corrections: list[Preparation] = []
+        corrections: list[PartToPrepare] = []
         for name, entries in self._locked:
             is_as_prepared = all(claimed[entry] == wanted[entry] for entry in entries)
             if is_as_prepared:
@@ -152,7 +152,7 @@ class Claiming:
         if not placed:
             return {}
         preparations = [
-            Preparation(
+            PartToPrepare(
                 group, TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some])
             )
             for group, some in in_parts(placed, PROBES_PER_PART_MAX)
@@ -170,8 +170,10 @@ class Claiming:
         return holders
 
 
-def preparation_of(group: int, entries: Iterable[bytes], keys: KeysByEntry) -> Preparation:
-    return Preparation(group, TransactionStep.Prepare(claims=[Claim(entry=each, keys=keys[each]) for each in entries]))
+def preparation_of(group: int, entries: Iterable[bytes], keys: KeysByEntry) -> PartToPrepare:
+    return PartToPrepare(
+        group, TransactionStep.Prepare(claims=[Claim(entry=each, keys=keys[each]) for each in entries])
+    )
 
 
 def in_parts(placed: Iterable[tuple[int, Item]], size_max: int) -> Iterator[tuple[int, list[Item]]]:

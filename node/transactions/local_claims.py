@@ -34,7 +34,7 @@ NOT_DECLARED = 0
 """Stands in place of an index id for a name that is not declared."""
 
 
-class Lookup(NamedTuple):
+class UniqueLookup(NamedTuple):
     """The `entry` to find, and the id that the gateway has assumed for each name in its query, or NOT_DECLARED.
 
     If there are `key_prefixes`, other records are not read, so that they neither fail nor delay the lookup.
@@ -44,13 +44,13 @@ class Lookup(NamedTuple):
     index_ids: Mapping[str, int]
     key_prefixes: tuple[bytes, ...] = ()
 
-    def for_any_catalog(self) -> "Lookup":
+    def for_any_catalog(self) -> "UniqueLookup":
         """The lookup for a gateway that checks declared indexes itself. It needs a name; no index has the empty one."""
         undeclared = {name: each for name, each in self.index_ids.items() if each == NOT_DECLARED}
         return self._replace(index_ids=undeclared or {"": NOT_DECLARED})
 
 
-class Holder(NamedTuple):
+class ValueHolder(NamedTuple):
     """The record that has an entry. Key and row are empty if there is none. `partitions` is how many were read.
 
     `catalog_version` is that of the claim's partition, as it was read last.
@@ -95,7 +95,7 @@ class LocalClaims:
         sent = request.lookup
         if not 0 < len(sent.index_ids) <= 1 + FILTERS_MAX:
             raise RingholdError("UNKNOWN_REQUEST", "the lookup has no index, or too many")
-        lookup = Lookup(sent.entry, dict(sent.index_ids), tuple(sent.key_prefixes))
+        lookup = UniqueLookup(sent.entry, dict(sent.index_ids), tuple(sent.key_prefixes))
         group = group_of_claim(sent.entry, self._topology().partitions)
         deadline = self._router.clock.now() + WAIT_SHARE * request.timeout_ms / 1000
         holder = await self.find(group, lookup, deadline)
@@ -104,7 +104,7 @@ class LocalClaims:
         key, row, partitions, version = holder
         return Reply(lookup=LookupReply(key=key, row=row, partitions=partitions, catalog_version=version))
 
-    async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
+    async def find(self, group: int, lookup: UniqueLookup, deadline: float) -> ValueHolder | None:
         """The holder at one moment within the call. None if the claim is damaged, or an index is not as assumed.
 
         Raises NotLeader, KeysLocked if the claim stays locked or keeps changing, and as `Router.read`.
@@ -114,19 +114,19 @@ class LocalClaims:
             if before is None:
                 return None
             if not before.keys:
-                return Holder(b"", b"", 1, before.catalog_version)
+                return ValueHolder(b"", b"", 1, before.catalog_version)
             key, row, partitions, _ = await self._read_records(group, before.keys, lookup.entry, deadline)
             if key:  # it is the only one, if the name still stands for the same index
                 version = await self._agreeing_version(group, lookup)
-                return None if version is None else Holder(key, row, partitions, version)
+                return None if version is None else ValueHolder(key, row, partitions, version)
             # The value may have moved to a record that the claim did not name yet.
             after = await self._read_claim(group, lookup, deadline)
             if after == before:
-                return Holder(b"", b"", partitions, before.catalog_version)
+                return ValueHolder(b"", b"", partitions, before.catalog_version)
             before = after
         raise keys_locked()
 
-    async def _agreeing_version(self, group: int, lookup: Lookup) -> int | None:
+    async def _agreeing_version(self, group: int, lookup: UniqueLookup) -> int | None:
         """The version of the catalog, if the indexes are as assumed. Then rows may be read until the next await.
 
         Raises NotLeader.
@@ -144,7 +144,7 @@ class LocalClaims:
         agrees = all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
         return outline.stored.catalog.version if agrees else None
 
-    async def _read_claim(self, group: int, lookup: Lookup, deadline: float) -> ClaimReading | None:
+    async def _read_claim(self, group: int, lookup: UniqueLookup, deadline: float) -> ClaimReading | None:
         """Read a claim. None if it is damaged, or an index is not as assumed. Raises NotLeader and KeysLocked."""
         awaited = b""
         while True:
@@ -173,7 +173,9 @@ class LocalClaims:
             keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
         return ClaimReading(keys, self._groups.term(group), machine.claims_stored(lookup.entry), version)
 
-    async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
+    async def _read_records(
+        self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float
+    ) -> ValueHolder:
         """Find the key with the entry. Each read waits for its record's lock, which may outlast that of the claim."""
         partitions = self._topology().partitions
         read = {claim_group}
@@ -183,7 +185,7 @@ class LocalClaims:
             row = (await self._router.read(group, (key,), deadline)).rows[0]
             try:
                 if row is not None and entry in split_indexes(row[ROW_HEAD_BYTES:]):
-                    return Holder(key, row, len(read))
+                    return ValueHolder(key, row, len(read))
             except ValueError as error:
                 raise unreadable("the record", error) from error
-        return Holder(b"", b"", len(read))
+        return ValueHolder(b"", b"", len(read))

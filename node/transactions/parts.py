@@ -25,7 +25,7 @@ from ..router.router import Router
 from ..statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
 from ..statemachine.operations import Command
 from ..statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
-from .plans import CommitPlan, PartitionShare
+from .plans import CommitPlan, PartitionOperations
 
 
 class TryAgain(Exception):
@@ -36,12 +36,12 @@ class TryAgain(Exception):
         self.error = error
 
 
-class Preparation(msgspec.Struct, frozen=True):
+class PartToPrepare(msgspec.Struct, frozen=True):
     """A part to prepare. `prepare` has what it locks besides the keys of its `share`."""
 
     group: int
     prepare: TransactionStep.Prepare
-    share: PartitionShare | None = None
+    share: PartitionOperations | None = None
 
 
 class Prepared(NamedTuple):
@@ -86,7 +86,7 @@ class AttemptParts:
     def has_all(self, parts: Iterable[PartName]) -> bool:
         return self._prepares.keys() >= {part.id for part in parts}
 
-    async def prepare_all(self, preparations: Sequence[Preparation]) -> list[Prepared]:
+    async def prepare_all(self, preparations: Sequence[PartToPrepare]) -> list[Prepared]:
         """Prepare parts whose locks come after all that the attempt holds. Raises TryAgain and RingholdError.
 
         They must be in the order of their locks. An ordered attempt takes them one by one, and waits for each.
@@ -98,7 +98,7 @@ class AttemptParts:
             return await self.prepare(preparations, may_wait=is_only_lock and self._plan.may_wait)
         return [(await self.prepare([each], may_wait=True))[0] for each in preparations]
 
-    async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
+    async def prepare(self, preparations: Sequence[PartToPrepare], *, may_wait: bool) -> list[Prepared]:
         """Prepare parts at the same time. Raises TryAgain, and RingholdError if another attempt would not help."""
         assert not may_wait or len(preparations) == 1, "parts that wait at the same time have no order of locks"
         if not preparations:
@@ -128,7 +128,7 @@ class AttemptParts:
             raise TryAgain(errors[0])
         return [Prepared(name, report_in(each)) for name, each in applied]
 
-    def _command(self, preparation: Preparation, may_wait: bool) -> Command:
+    def _command(self, preparation: PartToPrepare, may_wait: bool) -> Command:
         plan, share = self._plan, preparation.share
         step = TransactionStep(attempt=self.attempt, may_wait=may_wait, is_read_only=plan.is_read_only)
         prepare = step.prepare

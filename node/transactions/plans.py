@@ -38,7 +38,7 @@ CONFLICTS_WITHOUT_WAITING = 2
 """After more conflicts, a transaction that compares versions waits for locks too, so it is not overtaken forever."""
 
 
-class PartitionShare(msgspec.Struct, frozen=True):
+class PartitionOperations(msgspec.Struct, frozen=True):
     """The operations of a transaction in one partition, as a transaction of their own.
 
     `positions` has for each of the two branches where its operations stand in the whole branch.
@@ -68,7 +68,7 @@ class CommitPlan:
     home: int
     command: Command
     keys: Sequence[bytes]
-    shares: Mapping[int, PartitionShare] = field(default_factory=dict)
+    shares: Mapping[int, PartitionOperations] = field(default_factory=dict)
     fingerprint: bytes = b""
     is_read_only: bool = False
     is_ordered: bool = False
@@ -139,7 +139,7 @@ def plan_transaction(
         key = keys[0] if group == home else key_of(own[0])
         encoded = encode_transaction(key, when.values(), then.values(), otherwise.values())
         has_patches = request.has_patches and any(operation[0] in PATCH_KINDS for operation in own)
-        shares[group] = PartitionShare(encoded, len(own), has_patches, (list(then), list(otherwise)))
+        shares[group] = PartitionOperations(encoded, len(own), has_patches, (list(then), list(otherwise)))
     assert home in shares, "the first key belongs to an operation"
     share, only_reads = shares[home], kinds <= READING_KINDS
     may_compare_versions = CHECK | CONDITIONAL in kinds and not only_reads
@@ -196,7 +196,7 @@ def plan_command(group: int, command: Command) -> CommitPlan:
         _, then, otherwise = split_transaction(operations)
         positions = range(len(then)), range(len(otherwise))
         plan.shares = {
-            group: PartitionShare(command.operations, command.operation_count, command.has_patches, positions)
+            group: PartitionOperations(command.operations, command.operation_count, command.has_patches, positions)
         }
     return plan
 
@@ -205,7 +205,7 @@ def group_of_key(key: bytes, partitions: int) -> int:
     return group_of_partition(partition_of(key, partitions))
 
 
-def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionShare, report: Report) -> None:
+def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionOperations, report: Report) -> None:
     """Add what a part in another partition than the home has found."""
     add_findings(decide, share, report)
     then_positions, otherwise_positions = share.positions
@@ -222,7 +222,7 @@ def add_part(branch: Branch, part: PartName, positions: Sequence[int], found: Re
         refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
 
 
-def add_findings(decide: TransactionStep.Decide, share: PartitionShare, report: Report) -> None:
+def add_findings(decide: TransactionStep.Decide, share: PartitionOperations, report: Report) -> None:
     """Add whether the comparisons of a part fail, and which branches it refuses."""
     decide.comparisons_fail |= report.comparisons_fail
     if report.then.refusal:
@@ -253,7 +253,7 @@ def refuse(branch: Branch, position: int, refusal: bytes) -> None:
 
 
 def unique_changes(
-    shares: Mapping[int, PartitionShare], reports: Mapping[int, Report], *, is_otherwise: bool
+    shares: Mapping[int, PartitionOperations], reports: Mapping[int, Report], *, is_otherwise: bool
 ) -> tuple[list[UniqueEntry], set[tuple[bytes, bytes]]]:
     """The entries that a branch adds, in order, and (entry, key) of those that it removes."""
     gained: list[UniqueEntry] = []

@@ -18,8 +18,8 @@ from ..runtime.clock import Clock
 from ..statemachine.operations import Command
 from ..statemachine.steps import GRANTS_MAX
 from .attempts import step_without_reports
-from .claims import Claiming, group_of_claim
-from .parts import AttemptParts, Preparation, given_up
+from .claims import AttemptClaims, group_of_claim
+from .parts import AttemptParts, PartToPrepare, given_up
 from .plans import CommitPlan
 
 SAVED_STEPS_MIN = 1
@@ -50,7 +50,7 @@ class SharedClaims:
     async def prepare_claims(self, plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
         """Prepare the attempt of the claims (`PrepareAttempt`). The returned command commits only the claims."""
         step = step_without_reports(plan, parts)
-        claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
+        claiming = AttemptClaims(plan=plan, parts=parts, partitions=topology.partitions)
         self._grants = {grant.entry: grant for grant in await claiming.claim_for_command(step.decide.then)}
         try:
             # If a claim were unlocked before its record is locked, a rival could take it for void in between.
@@ -72,7 +72,7 @@ class SharedClaims:
         return msgspec.structs.replace(plan.command, step=step)
 
     async def _lock_records(self, plan: CommitPlan, parts: AttemptParts) -> None:
-        await parts.prepare([Preparation(plan.home, TransactionStep.Prepare(written_keys=plan.keys))], may_wait=False)
+        await parts.prepare([PartToPrepare(plan.home, TransactionStep.Prepare(written_keys=plan.keys))], may_wait=False)
 
     def stop_waiting_for(self, plan: CommitPlan) -> None:
         """Note that a command has its locks, or that its attempt is over and its claims will be void."""

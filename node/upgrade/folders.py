@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from ...api._internal.host.durability import make_folder, sync_folder, write_durably
+from ...api._internal.host.durability import make_directory, sync_directory, write_durably
 from ..datadir.folder import (
     IDENTITY_FILE,
     LOCK_FILE,
@@ -31,7 +31,7 @@ from ..datadir.folder import (
     format_identity,
     parse_identity,
 )
-from ..storage.folder_lock import FolderError, FolderLock
+from ..storage.folder_lock import DirectoryLock, FolderError
 
 OLD_FOLDER = "format-1"
 """Keeps the old files."""
@@ -86,7 +86,7 @@ def _checksum(content: object) -> str:
     return xxh3_64_hexdigest(json.dumps(content, sort_keys=True).encode())
 
 
-class UpgradeFolder:
+class UpgradeDirectory:
     """The data directory of a stopped node. Raises UpgradeRefused. Methods that change files raise OSError.
 
     `identity` is the old one until files are exchanged. `journal` is None unless they are being exchanged.
@@ -137,7 +137,7 @@ class UpgradeFolder:
         """Remove all traces of an upgrade from a directory whose old files are in their places."""
         if self.journal is not None:
             (self.old_files / IDENTITY_FILE).replace(self.path / IDENTITY_FILE)
-            sync_folder(self.path)
+            sync_directory(self.path)
             self.journal = None
         for name in (IDENTITY_FILE, f"{IDENTITY_FILE}.new", LOCK_FILE):
             (self.old_files / name).unlink(missing_ok=True)
@@ -151,12 +151,12 @@ class UpgradeFolder:
         _delete(self.new_files)
         if self.old_files.exists():
             self.old_files.rename(self.new_files)
-            sync_folder(self.path)
+            sync_directory(self.path)
             _delete(self.new_files)
 
 
 @contextmanager
-def locked_folders(paths: Sequence[Path]) -> Iterator[list[UpgradeFolder]]:
+def locked_directories(paths: Sequence[Path]) -> Iterator[list[UpgradeDirectory]]:
     """The directories, locked during the block. One of `ringhold dev` stands for its nodes. Raises UpgradeRefused."""
     expanded = [each for path in paths for each in _node_folders(path)]
     if len({path.resolve() for path in expanded}) < len(expanded):
@@ -166,12 +166,12 @@ def locked_folders(paths: Sequence[Path]) -> Iterator[list[UpgradeFolder]]:
             if (path / IDENTITY_FILE).stat().st_uid != os.geteuid():
                 raise UpgradeRefused(f"{path} belongs to another user: run this command as the user of the node")
             try:
-                stack.callback(FolderLock(path, LOCK_FILE).release)
+                stack.callback(DirectoryLock(path, LOCK_FILE).release)
             except FolderError as error:
                 is_running = isinstance(error.__cause__, BlockingIOError)
                 raise UpgradeRefused(f"{error}: stop all nodes first" if is_running else str(error)) from error
-        folders = [UpgradeFolder(path) for path in expanded]
-        by_node: dict[str, UpgradeFolder] = {}
+        folders = [UpgradeDirectory(path) for path in expanded]
+        by_node: dict[str, UpgradeDirectory] = {}
         for folder in folders:
             first = by_node.setdefault(folder.identity.node_id, folder)
             if first is not folder:
@@ -199,7 +199,7 @@ def _read_identity(folder: Path) -> tuple[int, Identity | Journal]:
         raise UpgradeRefused(f"{path} is damaged, or of a later release: {error}") from error
 
 
-def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
+def is_exchange_due(folders: Sequence[UpgradeDirectory]) -> bool:
     """Whether the new files are complete, and only `exchange_files` is left to do.
 
     Raises UpgradeRefused if the directories are not at steps of one upgrade, or if one of that upgrade is missing.
@@ -229,16 +229,16 @@ def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
     return True
 
 
-def lock_for_exchange(folders: Sequence[UpgradeFolder], identities: Sequence[Identity], cluster_id: str) -> None:
+def lock_for_exchange(folders: Sequence[UpgradeDirectory], identities: Sequence[Identity], cluster_id: str) -> None:
     """Give each directory its journal. The new files of all of them must be durable."""
     nodes = {identity.node_id: identity.name for identity in identities}
     for folder, identity in zip(folders, identities, strict=True):
-        make_folder(folder.old_files)
+        make_directory(folder.old_files)
         write_durably(folder.old_files / IDENTITY_FILE, (folder.path / IDENTITY_FILE).read_bytes())
         folder.write_journal(Journal(UpgradeStep.LOCKED, identity, cluster_id, nodes))
 
 
-def exchange_files(folders: Sequence[UpgradeFolder]) -> None:
+def exchange_files(folders: Sequence[UpgradeDirectory]) -> None:
     """Put the new files in the place of the old ones, from any step of an upgrade."""
     for folder in _at(folders, UpgradeStep.LOCKED):
         folder.advance(UpgradeStep.KEEPING)
@@ -256,7 +256,7 @@ def exchange_files(folders: Sequence[UpgradeFolder]) -> None:
         folder.identity, folder.journal, folder.is_upgraded = identity, None, True
 
 
-def restore_old_files(folders: Sequence[UpgradeFolder]) -> None:
+def restore_old_files(folders: Sequence[UpgradeDirectory]) -> None:
     """Delete the new files and put the old ones back, from any step of an upgrade or a revert."""
     for folder in folders:
         if folder.is_upgraded or folder.step is UpgradeStep.INSTALLING:
@@ -266,7 +266,7 @@ def restore_old_files(folders: Sequence[UpgradeFolder]) -> None:
     for folder in _at(folders, UpgradeStep.DISCARDING):
         for path in _node_files(folder.path):
             _delete(path)
-        sync_folder(folder.path)
+        sync_directory(folder.path)
         folder.advance(UpgradeStep.RESTORING)
     for folder in _at(folders, UpgradeStep.RESTORING):
         _move_node_files(folder.old_files, folder.path)
@@ -279,7 +279,7 @@ def size_on_disk(path: Path) -> int:
     return sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
 
 
-def _at(folders: Sequence[UpgradeFolder], step: UpgradeStep) -> list[UpgradeFolder]:
+def _at(folders: Sequence[UpgradeDirectory], step: UpgradeStep) -> list[UpgradeDirectory]:
     return [folder for folder in folders if folder.step is step]
 
 
@@ -290,8 +290,8 @@ def _node_files(folder: Path) -> list[Path]:
 def _move_node_files(source: Path, target: Path) -> None:
     for path in _node_files(source):
         path.rename(target / path.name)
-    sync_folder(target)
-    sync_folder(source)
+    sync_directory(target)
+    sync_directory(source)
 
 
 def _delete(path: Path) -> None:

@@ -9,7 +9,7 @@ from ...ring.topology import SYSTEM_GROUP, Topology
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.keyspace import node_key, row_key
 from ..storage.synced_position import NO_POSITION, EnginePosition, PositionLost, read_position_file
-from .folders import UpgradeFolder, UpgradeRefused
+from .folders import UpgradeDirectory, UpgradeRefused
 from .format_1 import decode_old_row, decode_old_topology, decode_reported_position
 from .old_engines import OldEngine, open_old_engine
 
@@ -35,7 +35,7 @@ class OldCluster:
     losses: dict[str, str]
 
 
-def open_old_cluster(folders: Sequence[UpgradeFolder], stack: ExitStack) -> OldCluster:
+def open_old_cluster(folders: Sequence[UpgradeDirectory], stack: ExitStack) -> OldCluster:
     """Open all engines, which `stack` closes. Raises UpgradeRefused unless the directories belong to one cluster."""
     first = next((folder for folder in folders if folder.identity.cluster_id), folders[0])
     cluster, cluster_id = first.identity.cluster, first.identity.cluster_id
@@ -65,7 +65,7 @@ def open_old_cluster(folders: Sequence[UpgradeFolder], stack: ExitStack) -> OldC
     return OldCluster([node for node in nodes if node.id not in losses], losses)
 
 
-def _open_node(folder: UpgradeFolder, stack: ExitStack) -> OldNode:
+def _open_node(folder: UpgradeDirectory, stack: ExitStack) -> OldNode:
     """Open and verify a node's engine. Raises Damaged if the earlier release would not use it either."""
     if (folder.path / "engine.damaged").exists():
         raise Damaged("the node has found its engine damaged")

@@ -33,7 +33,7 @@ from ..statemachine.records import record_bytes
 from ..storage.checksums import Damaged, add_checksum
 from ..storage.engine import Row
 from ..storage.keyspace import Kind, prefix, row_key
-from .folders import UpgradeFolder, UpgradeRefused, size_on_disk
+from .folders import UpgradeDirectory, UpgradeRefused, size_on_disk
 from .format_1 import decode_old_change
 from .old_nodes import OldCluster
 from .old_records import OldPartition
@@ -130,7 +130,7 @@ def new_rows(key: bytes, record: StoredRecord, partitions: int) -> tuple[int, in
 
 
 def plan_upgrade(
-    folders: Sequence[UpgradeFolder], cluster: OldCluster, cluster_id: str, progress: Callable[[float], None]
+    folders: Sequence[UpgradeDirectory], cluster: OldCluster, cluster_id: str, progress: Callable[[float], None]
 ) -> UpgradePlan:
     """Read all data and plan the new cluster `cluster_id`. `progress` gets the fraction read. Raises UpgradeRefused."""
     names = {folder.identity.node_id: folder.identity.name for folder in folders}
@@ -275,9 +275,9 @@ def _needed_settings(plan: UpgradePlan) -> Iterator[str]:
         yield "a node that other machines can reach now starts only with TLS or with --insecure"
 
 
-def check_free_space(plan: UpgradePlan, folders: Sequence[UpgradeFolder]) -> None:
+def check_free_space(plan: UpgradePlan, folders: Sequence[UpgradeDirectory]) -> None:
     """Check that each device has room for its new files and the default reserve. Raises UpgradeRefused."""
-    by_device: dict[int, list[UpgradeFolder]] = {}
+    by_device: dict[int, list[UpgradeDirectory]] = {}
     for folder in folders:
         by_device.setdefault(folder.path.stat().st_dev, []).append(folder)
     for sharing in by_device.values():

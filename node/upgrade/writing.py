@@ -4,7 +4,7 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
-from ...api._internal.host.durability import make_folder, write_durably
+from ...api._internal.host.durability import make_directory, write_durably
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState
 from ...gossip.core.member import Member, MemberState
@@ -30,7 +30,7 @@ from ..storage.synced_position import (
     read_position_file,
     write_position_file,
 )
-from .folders import UpgradeFolder, UpgradeRefused
+from .folders import UpgradeDirectory, UpgradeRefused
 from .old_records import OldPartition
 from .planning import ROW_OVERHEAD_BYTES, RowTotals, UpgradePlan, new_rows
 
@@ -67,7 +67,7 @@ class EngineWriter:
 
 
 async def write_new_files(
-    plan: UpgradePlan, folders: Sequence[UpgradeFolder], progress: Callable[[float], None]
+    plan: UpgradePlan, folders: Sequence[UpgradeDirectory], progress: Callable[[float], None]
 ) -> None:
     """Write the new files durably. `progress` gets the fraction written. Raises Damaged, EngineFailed, OSError.
 
@@ -75,7 +75,7 @@ async def write_new_files(
     """
     secret = secrets.token_hex(32).encode() + b"\n"
     for folder in folders:
-        make_folder(folder.new_files)
+        make_directory(folder.new_files)
         write_durably(folder.new_files / SECRET_FILE, secret)
     members = {folder.identity.node_id: folder for folder in folders if plan.topology.node(folder.identity.node_id)}
     topology = plan.topology
@@ -123,7 +123,7 @@ def _state(plan: UpgradePlan, group: int) -> GroupState:
     return state
 
 
-def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeFolder], batch: WriteBatch) -> None:
+def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeDirectory], batch: WriteBatch) -> None:
     """Store the other nodes as gossip members, so that a node finds them although its seeds are gone."""
     for node in plan.topology.nodes:
         if node.id != node_id:
@@ -132,7 +132,7 @@ def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeFo
             batch.put(member_key(node.id), add_checksum(encode(member)))
 
 
-def verify_new_files(plan: UpgradePlan, folder: UpgradeFolder) -> None:
+def verify_new_files(plan: UpgradePlan, folder: UpgradeDirectory) -> None:
     """Open the new engine as a node would, and compare all its rows with what the plan has read from the old files.
 
     Raises UpgradeRefused, Damaged, EngineFailed.

@@ -37,7 +37,7 @@ class TreeSpec(NamedTuple):
     groups: tuple[int, ...]
 
 
-class Count:
+class TreeCount:
     """One count of a tree. `records` is the number counted so far. Raises InvalidRequest."""
 
     def __init__(self, *, spec: TreeSpec, router: Router, pages: UsagePages) -> None:

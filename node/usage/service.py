@@ -16,7 +16,7 @@ from ..query.execution.scan_pages import check_selection, selected_groups
 from ..router.records import incomplete_error
 from ..router.router import Router
 from ..runtime.supervisor import Supervisor
-from .counting import Count, TreeSpec
+from .counting import TreeCount, TreeSpec
 from .pages import UsagePages
 from .tree import DEPTH_DEFAULT, SEPARATORS_DEFAULT, check_shape, checked_limit
 
@@ -39,7 +39,7 @@ REPLACEABLE_AFTER_S = 1.0
 class SharedCount:
     """A count, and the requests that want it. `user` has begun it. `outcome` stays None if it is given up."""
 
-    count: Count
+    count: TreeCount
     count_id: bytes
     user: str
     began_at: float
@@ -128,7 +128,7 @@ class UsageCounts:
             self._make_room(own, now)
         if len(self._running) >= RUNNING_MAX:
             self._make_room(self._running, now)
-        shared = SharedCount(Count(spec=spec, router=self._router, pages=self.pages), count_id, user, now, now)
+        shared = SharedCount(TreeCount(spec=spec, router=self._router, pages=self.pages), count_id, user, now, now)
         self._running.append(shared)
         failure = error_for(Reason.UNKNOWN, "the node failed to count; its log has the error")
         self._supervisor.spawn_request("usage_count", self._run(shared), lambda: self._end(shared, failure))
@@ -173,7 +173,7 @@ def readable_scopes(root: bytes, user: Permissions | None) -> tuple[bytes, ...]:
     return tuple(scopes)
 
 
-def unfinished_error(count: Count) -> RingholdError:
+def unfinished_error(count: TreeCount) -> RingholdError:
     if count.missing:
         return incomplete_error(count.missing)
     message = (

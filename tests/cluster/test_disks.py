@@ -10,7 +10,7 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, parse_identity
+from ringhold.node.datadir.folder import IDENTITY_FILE, DataDirectory, parse_identity
 from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
@@ -103,7 +103,7 @@ def test_a_restored_disk_is_refused_and_rebuilt(two: Sequence[NodeProcess], tmp_
     store_something(node)
     node.kill()
     shutil.copytree(node.data_dir, tmp_path / "backup")
-    folder = DataFolder(node.data_dir)
+    folder = DataDirectory(node.data_dir)
     folder.start_generation(above=5)  # as after several more restarts
     folder.close()
     node.start()
@@ -149,7 +149,7 @@ def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str)
         generation = generation_of(node)
         shutil.rmtree(node.data_dir)
         shutil.copytree(tmp_path / "backup", node.data_dir)
-        identity = DataFolder(node.data_dir)
+        identity = DataDirectory(node.data_dir)
         identity.start_generation(above=generation)  # as if the backup were from the last generation
         identity.close()
         for each in nodes:

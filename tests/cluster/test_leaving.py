@@ -13,7 +13,7 @@ from support.ports import free_ports
 from support.stopped_nodes import write_to
 
 from ringhold import ChangeRefused, Client, RemoveNode, Set
-from ringhold.node.datadir.folder import IDENTITY_FILE, DataFolder, Identity
+from ringhold.node.datadir.folder import IDENTITY_FILE, DataDirectory, Identity
 from ringhold.node.own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.opening import open_engine
@@ -52,7 +52,7 @@ def kubernetes_nodes(fake: FakeKubernetes, folder: Path, count: int, **variables
 
 
 def identity_of(node: NodeProcess) -> Identity:
-    folder = DataFolder(node.data_dir)
+    folder = DataDirectory(node.data_dir)
     try:
         identity = folder.identity()
         assert identity is not None

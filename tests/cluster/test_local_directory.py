@@ -35,12 +35,12 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
 from ringhold.node.datadir.disk_space import SMALL_BALLAST_BYTES
-from ringhold.node.datadir.folder import DataFolder, read_identity
+from ringhold.node.datadir.folder import DataDirectory, read_identity
 from ringhold.node.local.children import is_ready
 from ringhold.node.replication.downtime import WALL_CLOCK_KEY
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.folder_lock import FolderLock
+from ringhold.node.storage.folder_lock import DirectoryLock
 from ringhold.node.storage.opening import open_engine
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guide" / "local.md"
@@ -417,7 +417,7 @@ def test_a_directory_with_other_files_is_left_alone(tmp_path: Path, file: str, m
 def test_a_directory_that_cannot_be_shared_is_refused(tmp_path: Path, lock: str, holder: str) -> None:
     """The error says who has it."""
     with ExitStack() as stack:
-        stack.callback(FolderLock(tmp_path, lock).release)
+        stack.callback(DirectoryLock(tmp_path, lock).release)
         with pytest.raises(RuntimeError, match=f"in use by {holder}"):
             Client.local(tmp_path)
 
@@ -425,7 +425,7 @@ def test_a_directory_that_cannot_be_shared_is_refused(tmp_path: Path, lock: str,
 @pytest.mark.exhaustive
 def test_the_directory_of_a_removed_node_is_refused(tmp_path: Path) -> None:
     """Starting on it would set its data aside."""
-    with closing(DataFolder(tmp_path)) as folder:
+    with closing(DataDirectory(tmp_path)) as folder:
         folder.open_identity(name="a", cluster="ringhold", engine="sqlite")
         folder.mark_left()
     with pytest.raises(RuntimeError, match="cluster of several nodes"):

@@ -13,7 +13,7 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 from support.sample_records import start_and_wait
 
 from ringhold import Client, ClusterMismatch, KeyNotFound, RingholdError
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long
@@ -281,7 +281,7 @@ def test_a_running_node_is_not_recovered(tmp_path: Path) -> None:
         assert "Start the nodes" in needless.stderr
         start_and_wait(nodes)
         check_nothing_is_missing(nodes[0])
-    assert DataFolder(nodes[0].data_dir).identity() is not None
+    assert DataDirectory(nodes[0].data_dir).identity() is not None
 
 
 @pytest.mark.exhaustive

@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index
 from ringhold.node.query.leader import local_query
-from ringhold.node.reading.filtered_queries import Examination
+from ringhold.node.reading.filtered_queries import RecordTester
 
 pytestmark = pytest.mark.long
 
@@ -37,7 +37,7 @@ async def test_an_indexed_equality_is_counted_in_one_pass_without_records(monkey
         passes = []
         count_index = local_query.count_index
         monkeypatch.setattr(local_query, "count_index", lambda *given: passes.append(1) or count_index(*given))
-        monkeypatch.delattr(Examination, "read")
+        monkeypatch.delattr(RecordTester, "read")
         filters = [{"text": "a"}, {"text": "b"}, {"id": ID}, {"stars": 0}, {"stars": {"$in": [4, 5]}}, {"done": True}]
         filters += [{"owner": 1}, {"owner": 1, "text": "b"}]
         queries = [*map(notes.query, filters), *(client.query(it, prefix="n/") for it in ({"text": "b"}, {"id": ID}))]

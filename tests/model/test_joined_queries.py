@@ -328,12 +328,12 @@ async def test_a_member_sees_what_was_written_before_its_call():
 async def test_that_check_fails_if_a_member_joins_a_request_in_flight(monkeypatch):
     """The planted bug leaves a party open."""
 
-    def close(party):
-        party._included = party.lookups
-        party._state.in_flight.add(party)
-        if len(party.lookups) == 1:
-            party._state.collecting = None
-        return party.lookups
+    def close(group):
+        group._included = group.lookups
+        group._state.in_flight.add(group)
+        if len(group.lookups) == 1:
+            group._state.collecting = None
+        return group.lookups
 
     monkeypatch.setattr(coalescing.LookupGroup, "close", close)
     with pytest.raises(AssertionError, match="k-"):

@@ -17,8 +17,8 @@ from ringhold.node.reading.queries import GroupCount, IndexCount
 from ringhold.node.reading.united_indexes import UNITED_INDEX, united_ranges
 from ringhold.node.statemachine.query_spec import (
     AggregateSpec,
-    Branch,
     CountProgress,
+    IndexBranch,
     Output,
     PageLimits,
     QuerySpec,
@@ -45,8 +45,8 @@ def lists(items, min_size=0):
     return st.lists(items, min_size=min_size, max_size=2)
 
 
-branches = st.builds(Branch, names, lists(bounds), flags, few) | st.builds(
-    Branch, names, lists(bounds), flags, few, lists(bounds), few
+branches = st.builds(IndexBranch, names, lists(bounds), flags, few) | st.builds(
+    IndexBranch, names, lists(bounds), flags, few, lists(bounds), few
 )
 
 

@@ -8,7 +8,7 @@ from support.nodes import found_with, node_processes, run_ringhold, running_node
 from support.releases import FORMAT_4
 
 from ringhold import Client
-from ringhold.node.own_records.saved_tallies import load_tallies
+from ringhold.node.own_records.saved_tallies import load_usage_counters
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 
@@ -20,7 +20,7 @@ def stored_tallies(node):
     copy = MemoryEngine()
     with closing(sqlite3.connect(file)) as database:
         copy.write(WriteBatch(dict(database.execute("SELECT key, value FROM rows"))))
-    return load_tallies(copy, pytest.fail).values()
+    return load_usage_counters(copy, pytest.fail).values()
 
 
 def test_the_release_finds_no_damage_and_its_writes_are_counted(tmp_path):

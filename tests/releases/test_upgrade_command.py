@@ -14,13 +14,13 @@ from releases.upgraded_folders import files_of, format_of, stored_records, topol
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.datadir.folder import FORMAT, DataFolder
+from ringhold.node.datadir.folder import FORMAT, DataDirectory
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, decode_message
 from ringhold.node.storage.engine import EngineFull
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade import old_records, planning, writing
-from ringhold.node.upgrade.folders import UpgradeFolder, lock_for_exchange
+from ringhold.node.upgrade.folders import UpgradeDirectory, lock_for_exchange
 from ringhold.node.upgrade.format_1 import MESSAGE_CLASSES, old_partition_of
 from ringhold.node.upgrade.old_nodes import REPORTED_PREFIX
 from ringhold.ring.hashing import partition_of
@@ -271,7 +271,7 @@ def test_a_change_of_the_topology_in_a_log_takes_effect(cluster):
     topology = topology_of(directory, "sqlite")
     assert (topology.replication_factor, topology.is_settled, len(topology.nodes)) == (1, True, 2)
     assert stored_records(cluster.directories[1:], "sqlite") == cluster.notes["records"]
-    with closing(DataFolder(cluster.directories[0])) as removed:
+    with closing(DataDirectory(cluster.directories[0])) as removed:
         assert removed.identity().left
 
 
@@ -313,7 +313,7 @@ def test_directories_that_do_not_belong_together_are_refused(cluster, tmp_path, 
     assert_refused(cluster, capsys, ["--yes", cluster.folder, first], "given twice")
     assert_refused(cluster, capsys, ["--revert", "--delete-old", first], "only one of", code=2)
     assert_refused(cluster, capsys, ["--yes", "--delete-old", first], "is not upgraded")
-    with closing(DataFolder(first)):
+    with closing(DataDirectory(first)):
         assert_refused(cluster, capsys, ["--yes", cluster.folder], "is in use by process", "stop all nodes")
 
 
@@ -328,7 +328,7 @@ def test_directories_of_two_upgrades_do_not_mix(cluster, tmp_path, capsys):
 
 def test_an_interrupted_upgrade_needs_all_its_directories(cluster, capsys):
     """Otherwise the others would be upgraded again, to another cluster."""
-    folders = [UpgradeFolder(directory) for directory in cluster.directories]
+    folders = [UpgradeDirectory(directory) for directory in cluster.directories]
     lock_for_exchange(folders, [folder.identity for folder in folders], "new")
     assert_refused(cluster, capsys, ["--yes", *cluster.directories[:2]], "includes node-3")
 

@@ -10,7 +10,7 @@ import pytest
 from releases.stopped_clusters import ENGINES, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_records, upgrade
 
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.storage.folder_lock import FolderError
 
 pytestmark = pytest.mark.long
@@ -53,7 +53,7 @@ def assert_one_release_at_most_starts(cluster):
     assert not (1 in formats and max(formats) > 1)
     for directory in cluster.directories:
         if format_of(directory) <= 1:
-            folder = DataFolder(directory)
+            folder = DataDirectory(directory)
             with pytest.raises(FolderError, match="ringhold upgrade"):
                 folder.identity()
             folder.close()

@@ -17,7 +17,7 @@ from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, Rin
 from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.node.backups.leader import BackupLeader
-from ringhold.node.backups.pages import InstantPages
+from ringhold.node.backups.pages import BackupPageReader
 from ringhold.node.replication import instant_sweeper
 from ringhold.node.statemachine import instants
 from ringhold.node.storage.keyspace import Kind
@@ -73,7 +73,7 @@ def test_a_backup_outlasts_a_restore():
 @pytest.mark.parametrize("victim", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "step",
-    [(BackupLeader, "answer"), (BackupLeader, "hold"), (BackupLeader, "release"), (InstantPages, "read")],
+    [(BackupLeader, "answer"), (BackupLeader, "hold"), (BackupLeader, "release"), (BackupPageReader, "read")],
     ids=lambda step: step[1],
 )
 @virtual_time

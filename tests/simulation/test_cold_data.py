@@ -110,7 +110,7 @@ def test_warming_ends_within_one_pause_of_the_threads():
     """While they are busy, a probe of a cached row waits for the interpreter lock, and so looks cold."""
     waits, engine = [], MemoryEngine()
     engine.disk = ColdDisk(read_s=READ_S, cached_keys=len(KEYS), block=waits.append)
-    state = warming.Warming(engine=engine, now=lambda: sum(waits))
+    state = warming.ColdReadDetector(engine=engine, now=lambda: sum(waits))
     assert state.cold_keys(KEYS)
     engine.get_many(KEYS)
     waits.append(warming.PROBE_INTERVAL_S_MAX)

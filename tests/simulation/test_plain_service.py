@@ -44,18 +44,18 @@ def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.
 def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug leaves a party open after its request was sent."""
 
-    def close(party: coalescing.LookupGroup) -> Sequence[CoalescedLookup]:
-        party._included = party.lookups
-        party._state.in_flight.add(party)
-        if len(party.lookups) == 1:
-            party._state.collecting = None
-        return party.lookups
+    def close(group: coalescing.LookupGroup) -> Sequence[CoalescedLookup]:
+        group._included = group.lookups
+        group._state.in_flight.add(group)
+        if len(group.lookups) == 1:
+            group._state.collecting = None
+        return group.lookups
 
-    def end(party: coalescing.LookupGroup) -> None:
-        if party._state.collecting is party:
-            party._state.collecting = None
-        party.is_closed = True
-        original_end(party)
+    def end(group: coalescing.LookupGroup) -> None:
+        if group._state.collecting is group:
+            group._state.collecting = None
+        group.is_closed = True
+        original_end(group)
 
     original_end = coalescing.LookupGroup.end
     monkeypatch.setattr(coalescing.LookupGroup, "close", close)

@@ -22,7 +22,7 @@ from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
 from ringhold.node.indexes import builder
 from ringhold.node.indexes.build_quotas import forbids_build
-from ringhold.node.own_records.saved_tallies import TALLY_PREFIX, load_tallies
+from ringhold.node.own_records.saved_tallies import USAGE_COUNTER_PREFIX, load_usage_counters
 from ringhold.node.replication import tallies
 from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
@@ -174,7 +174,7 @@ async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_th
             await limit(node, prefix, bytes_max)
         await pass_time(LAG_S)
         assert await used(node) == {b"": 803, b"q/": 803, b"q/old/": 800}
-        monkeypatch.setattr(tallies.Tallies, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+        monkeypatch.setattr(tallies.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again"))
 
         await store(node, {b"q/big": bytes(195), b"q/": b"vv"}, ttl_ms=30_000)
         made.machines[1].crash(0.0, silently=True)
@@ -263,7 +263,7 @@ async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed
         for prefix in (b"idle/", b"q/", b"unused/"):
             await limit(made.node(0), prefix, 10**6)
         await pass_time(LAG_S)
-        monkeypatch.setattr(tallies.Tallies, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+        monkeypatch.setattr(tallies.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again"))
         for turn in range(3):
             await put(made.node(turn), b"free")
             if crashes:
@@ -302,12 +302,12 @@ async def test_stored_tallies_that_have_missed_a_write_are_void_and_go_with_thei
         await limit(machine.node, b"q/", 10**6)
         await pass_time(LAG_S)
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr(tallies.Tallies, "add_changes", lambda *_: None)
+            earlier_release.setattr(tallies.UsageCounters, "add_changes", lambda *_: None)
             await put(machine.node, b"q/1", bytes(7))
             await machine.stop()
         assert await used_after_boot(machine) == 10
         await limit(machine.node, b"q/", None)
-        await eventually(lambda: not load_tallies(machine.engine, pytest.fail))
+        await eventually(lambda: not load_usage_counters(machine.engine, pytest.fail))
 
 
 @pytest.mark.long
@@ -319,10 +319,12 @@ async def test_a_damaged_tally_is_discarded_by_a_start_and_by_a_scrub():
         await limit(machine.node, b"q/", 10**6)
         await pass_time(LAG_S)
         await machine.stop()
-        (start,) = [start for start, each in load_tallies(machine.engine, pytest.fail).items() if each.used_bytes]
-        flip_bit(machine.engine, TALLY_PREFIX + start)
+        (start,) = [
+            start for start, each in load_usage_counters(machine.engine, pytest.fail).items() if each.used_bytes
+        ]
+        flip_bit(machine.engine, USAGE_COUNTER_PREFIX + start)
         assert (await used_after_boot(machine), machine.node.scrubber.damage_found) == (10, 1)
-        flip_bit(machine.engine, TALLY_PREFIX + start)
+        flip_bit(machine.engine, USAGE_COUNTER_PREFIX + start)
         assert [len(await damage_on(machine.node)) for _ in range(2)] == [1, 0]
         await machine.stop()
         assert await used_after_boot(machine) == 10
@@ -459,5 +461,7 @@ async def test_tallies_are_right_after_a_crash_during_or_after_copies():
             await pass_time(delay_s)
             copying.crash(0.0, silently=True)
             assert await used_after_boot(copying) == 100 * turn
-            assert sum(each.used_bytes for each in load_tallies(copying.engine, pytest.fail).values()) == 100 * turn
+            assert (
+                sum(each.used_bytes for each in load_usage_counters(copying.engine, pytest.fail).values()) == 100 * turn
+            )
         assert not made.failures

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire import frames
 from ringhold.api._internal.wire.status import from_status
 from ringhold.api.limits import MIB, Limits
 from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.server.direct.front import DirectFront
+from ringhold.node.server.direct.front import DirectServer
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.http_connections import serving_http
 
@@ -24,7 +24,7 @@ IDENTITY = ("0123456789abcdef", "a")
 
 @dataclass
 class DirectServer:
-    front: DirectFront
+    front: DirectServer
     port: int
 
 
@@ -32,10 +32,10 @@ class DirectServer:
 async def direct_server(
     calls: Dispatcher, limits: Limits | None = None, *, context: ssl.SSLContext | None = None, **given
 ) -> AsyncIterator[DirectServer]:
-    """`given` replaces arguments of `DirectFront`."""
+    """`given` replaces arguments of `DirectServer`."""
     usual = {"identity": lambda: IDENTITY, "limits": limits or Limits(), "memory": MemoryBudget()}
     arguments = usual | given
-    front = DirectFront(dispatcher=calls, **arguments)
+    front = DirectServer(dispatcher=calls, **arguments)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)  # the system's default may hold megabytes
         async with serving_http(web.Application(), no_rest, [listener], context, arguments["memory"], front):

@@ -13,7 +13,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from ringhold.api._internal.host.durability import make_folder
+from ringhold.api._internal.host.durability import make_directory
 from ringhold.node.storage.engine import Engine, EngineFull, Row, WriteBatch
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sqlite.engine import SqliteEngine
@@ -99,7 +99,7 @@ def log_restarts(folder: Path) -> int:
 
 def create_format_2_file(folder: Path, rows: Mapping[bytes, bytes]) -> None:
     """Create the SQLite file of an engine as the release 8549a2d does: one table, and no `auto_vacuum`."""
-    make_folder(folder)
+    make_directory(folder)
     with closing(sqlite3.connect(folder / "rows.sqlite")) as connection:
         connection.executescript(
             "PRAGMA page_size=4096; PRAGMA auto_vacuum=0; PRAGMA journal_mode=WAL;"

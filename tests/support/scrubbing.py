@@ -1,13 +1,13 @@
 """The checks of a scrub on one replica, without its throttle and its repairs."""
 
 from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.steps import Checking
+from ringhold.node.scrub.steps import CheckContext
 from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.storage.engine import Engine
 
 
 def steps_of(check, engine: Engine, *arguments, now=lambda: 0.0):
-    checking = Checking(engine.snapshot, now)
+    checking = CheckContext(engine.snapshot, now)
     running = check(checking, *arguments)
     return iter(lambda: checking.next_step(running), None)
 

@@ -7,7 +7,7 @@ from support.ring_nodes import node_record
 from support.rows import command_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
 from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
 from ringhold.node.storage import keyspace
@@ -32,7 +32,7 @@ def known_topology(cluster_id: str = OLD) -> Topology:
 
 def make_node(path: Path, engine_kind: str, node_id: str = "a", *, entries: int = ENTRIES) -> Path:
     """The folder of a node whose log for partition 0 has unapplied entries."""
-    folder = DataFolder(path)
+    folder = DataDirectory(path)
     folder.open_identity(name=f"name-{node_id}", cluster="c", engine=engine_kind, new_node_id=lambda: node_id)
     folder.start_generation()
     with write_to(folder.engine_path, engine_kind) as (_, batch):

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeAlias
 from ...limits import MIB
 from ..slicing import WORK_PER_STEP, Sliced
 from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterSet, case_variants, kind_of
-from .pattern_syntax import Instruction, Operation, Program
+from .pattern_syntax import Instruction, Operation, PatternProgram
 
 STARTS_MAX = 16
 """The starts of a pattern. Each needs its own pass over the text."""
@@ -156,7 +156,7 @@ class _Fragment(NamedTuple):
 class _Positions:
     """The nondeterministic automaton. It doesn't change once all instructions are added."""
 
-    def __init__(self, program: Program) -> None:
+    def __init__(self, program: PatternProgram) -> None:
         self.dialect = program.dialect
         self.skips_empty = program.skips_empty
         self.is_caseless = program.is_caseless
@@ -266,7 +266,7 @@ class _Positions:
         return _TRANSITION_WORK + operations * (_LINK_WORK + self.count // _POSITIONS_PER_WORK)
 
 
-def build_automaton(program: Program) -> Sliced["Automaton"]:
+def build_automaton(program: PatternProgram) -> Sliced["Automaton"]:
     positions = _Positions(program)
     shapes: list[MatchShape] = []
     for instruction in program.instructions:

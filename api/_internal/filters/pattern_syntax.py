@@ -60,7 +60,7 @@ Instruction: TypeAlias = str | CharacterSet | Assertion | Operation | int
 """A string is one literal character. A number n joins the n copies of a test x before it into `x{0,n}`."""
 
 
-class Program(NamedTuple):
+class PatternProgram(NamedTuple):
     """A parsed pattern: its postfix instructions, and the literals that every match has.
 
     A matching text starts with `prefix` and contains `required`. If `is_prefix`, the prefix alone decides.
@@ -119,7 +119,7 @@ class _Group:
     """Whether the current branch has passed a `$`."""
 
 
-def parse_program(pattern: str, options: str) -> Program:
+def parse_program(pattern: str, options: str) -> PatternProgram:
     r"""Parses a pattern. `options` has letters of imsx.
 
     >>> program = parse_program(r"^ab c+ \s milk # a comment", "x")
@@ -149,7 +149,7 @@ class _Parser:
         self._escapes: set[str] = set()
         self._properties: set[str] = set()
 
-    def run(self, pattern: str) -> Program:
+    def run(self, pattern: str) -> PatternProgram:
         at = 0
         while token := self._syntax.token.match(pattern, at):
             if "x" in self._group.options and (ignored := self._syntax.ignored.match(pattern, at)):
@@ -163,7 +163,7 @@ class _Parser:
         self._end_branch()
         literals = [each if isinstance(each, str) else "" for each in outline]
         prefix = "".join(takewhile(bool, literals[1:])) if outline[:1] == [Assertion.TEXT_START] else ""
-        return Program(
+        return PatternProgram(
             instructions=self._instructions,
             dialect=self._dialect,
             prefix=prefix,

@@ -30,7 +30,7 @@ _MARKED = re.compile(
 )
 
 
-class Difference(Enum):
+class DialectDifference(Enum):
     """The strings for which a pattern may have different results in Python and in PCRE."""
 
     NONE = auto()
@@ -39,18 +39,18 @@ class Difference(Enum):
 
 
 @lru_cache(maxsize=256)
-def difference_from_pcre(text: str, options: str) -> Difference:
+def difference_from_pcre(text: str, options: str) -> DialectDifference:
     try:
         program = parse_program(text, options)
     except BadPattern:  # if Python's dialect has the same problem, parsing the filter reports it
-        return Difference.ANY_TEXT
+        return DialectDifference.ANY_TEXT
     if "[:" in program.escapes or _UNLIKE_LAYOUT.search(text):
-        return Difference.ANY_TEXT
+        return DialectDifference.ANY_TEXT
     if program.is_caseless:
-        return Difference.ANY_TEXT if _FOLDED_TO_ASCII.search(text) else Difference.UNUSUAL_TEXTS
+        return DialectDifference.ANY_TEXT if _FOLDED_TO_ASCII.search(text) else DialectDifference.UNUSUAL_TEXTS
     if Assertion.LINE_START in program.instructions or program.escapes & _UNLIKE_ESCAPES:
-        return Difference.UNUSUAL_TEXTS
-    return Difference.NONE
+        return DialectDifference.UNUSUAL_TEXTS
+    return DialectDifference.NONE
 
 
 def pattern_with_dialect(compiled: Any) -> dict[str, str]:
@@ -61,7 +61,7 @@ def pattern_with_dialect(compiled: Any) -> dict[str, str]:
     """
     written = written_pattern(compiled)
     is_python = isinstance(compiled, re.Pattern) and isinstance(compiled.pattern, str)
-    if is_python and difference_from_pcre(written["pattern"], written["options"]) is not Difference.NONE:
+    if is_python and difference_from_pcre(written["pattern"], written["options"]) is not DialectDifference.NONE:
         dialect = Dialect.PYTHON_ASCII if compiled.flags & re.ASCII else Dialect.PYTHON
         # Before Python 3.14, `\B` does not hold in an empty string.
         skips_empty = r"\B" in compiled.pattern and not compiled.search("")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from . import system
 
-FOLDER_MODE = 0o700
+DIRECTORY_MODE = 0o700
 FILE_MODE = 0o600
 """Only the user who has written the data may read it."""
 
@@ -18,7 +18,7 @@ def write_durably(path: Path, content: bytes) -> None:
         file.flush()
         system.sync(file.fileno())
     fresh.replace(path)
-    sync_folder(path.parent)
+    sync_directory(path.parent)
 
 
 def open_for_locking(path: Path, flags: int = 0) -> int:
@@ -32,13 +32,13 @@ def open_for_locking(path: Path, flags: int = 0) -> int:
     return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL))
 
 
-def make_folder(path: Path) -> None:
+def make_directory(path: Path) -> None:
     """Create a directory and its missing parents, durably. Only this user can read a new directory."""
     if path.is_dir():
         return
-    make_folder(path.parent)
-    path.mkdir(FOLDER_MODE, exist_ok=True)
-    sync_folder(path.parent)
+    make_directory(path.parent)
+    path.mkdir(DIRECTORY_MODE, exist_ok=True)
+    sync_directory(path.parent)
 
 
 def sync_file(path: Path) -> None:
@@ -46,6 +46,6 @@ def sync_file(path: Path) -> None:
     system.sync_path(path)
 
 
-def sync_folder(path: Path) -> None:
+def sync_directory(path: Path) -> None:
     """Make the names in a directory durable: creating or renaming a file changes its directory, not the file."""
     sync_file(path)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import Reason, Unavailable
-from ..host.durability import make_folder
+from ..host.durability import make_directory
 from ..host.interpreter import node_environment, python_executable
 from ..host.system import now_s
 from .locks import (
@@ -57,10 +57,10 @@ READY_TIMEOUT_S = 60.0
 GRACE_PERIOD_S = 30.0
 """How long a directory stays open after its last client was dropped without `close`."""
 
-ENGINE_FOLDER = "engine"
+ENGINE_DIRECTORY = "engine"
 IDENTITY_FILE = "identity.json"
 DATABASE_FILES = (
-    ENGINE_FOLDER,
+    ENGINE_DIRECTORY,
     IDENTITY_FILE,
     DATA_LOCK_FILE,
     CLIENTS_FILE,
@@ -285,7 +285,7 @@ class DirectoryLease:
             if directory.is_replaced:
                 directory.detach()
             if not self.path.exists():
-                make_folder(self.path)
+                make_directory(self.path)
             check_owners(self.path)
             has_data(self.path)  # refuses unrelated files
             directory.leases.add(self)
@@ -346,7 +346,7 @@ def check_owners(path: Path) -> None:
     """Raises PermissionError if another user could read the data, or would be locked out of their own."""
     owner = path.stat().st_uid
     # A volume or a bind mount and its subdirectories often belong to a user of the host. The files then decide.
-    if not (is_trusted(owner) or os.path.isdir(path / ENGINE_FOLDER) or owner == mount_point_of(path).stat().st_uid):
+    if not (is_trusted(owner) or os.path.isdir(path / ENGINE_DIRECTORY) or owner == mount_point_of(path).stat().st_uid):
         raise wrong_owner("it", owner)
     for name in (*DATABASE_FILES, f"{TOKEN_FILE}.new"):  # the token is written to that file first
         with suppress(FileNotFoundError):
@@ -364,7 +364,7 @@ def mount_point_of(path: Path) -> Path:
 def has_data(path: Path) -> bool:
     """Whether the directory holds a database. Raises DirectoryError rather than mix data with unrelated files."""
     names = set(os.listdir(path)) if path.exists() else set()
-    if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {IDENTITY_FILE, ENGINE_FOLDER}:
+    if names & {CLIENTS_FILE, GATE_FILE, DATA_LOCK_FILE} or names >= {IDENTITY_FILE, ENGINE_DIRECTORY}:
         return True
     if (path / "node-1" / IDENTITY_FILE).exists():
         raise DirectoryError("it belongs to `ringhold dev`: start that, and connect with Client()")

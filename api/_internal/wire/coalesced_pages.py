@@ -65,7 +65,7 @@ class CoalescedLookup:
         return not is_stale and all(field.name in COALESCED_FIELDS for field, _ in self.request.ListFields())
 
 
-def member_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
+def lookup_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
     """Wraps a request as a lookup, or returns None if it is not one. Lookups of different `scope` never combine."""
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None

@@ -42,10 +42,10 @@ SHAPES_MAX = 512
 
 
 class CoalescingState:
-    """Coalescing state for one request shape. `owes` counts the small responses until it resumes."""
+    """Coalescing state for one request shape. `suspended_for` counts the small responses until it resumes."""
 
     def __init__(self) -> None:
-        self.owes = 0
+        self.suspended_for = 0
         self.collecting: LookupGroup | None = None
         self.in_flight: set[LookupGroup] = set()
         self.was_coalesced = False
@@ -58,11 +58,11 @@ class CoalescingState:
     def patience_s(self, timeout_s: float) -> float:
         return min(PATIENCE_S_MAX, PATIENCE_SHARE * timeout_s)
 
-    def new_party(self, first: CoalescedLookup, timeout_s: float) -> "LookupGroup":
+    def new_group(self, first: CoalescedLookup, timeout_s: float) -> "LookupGroup":
         self.collecting = group = LookupGroup(state=self, first=first, timeout_s=timeout_s)
         return group
 
-    def try_join(self, lookup: CoalescedLookup, timeout_s: float) -> bool:
+    def try_add(self, lookup: CoalescedLookup, timeout_s: float) -> bool:
         """Adds a lookup to the collecting group, if any. If this returns True, it is woken when that group ends."""
         if (group := self.collecting) is None:
             return False
@@ -115,7 +115,7 @@ class LookupGroup:
     def accept(self, response: Any, items: Sequence[Any]) -> None:
         """Divides the response among the lookups. If any is left without an answer, coalescing is suspended."""
         if not divide(self._included, response, items):
-            self._state.owes = SUSPENSION_AFTER_WASTE
+            self._state.suspended_for = SUSPENSION_AFTER_WASTE
 
     def fail(self, error: RingholdError) -> None:
         """Handles a failed request. Each lookup is then sent alone, unless that would add to an overload."""
@@ -123,7 +123,7 @@ class LookupGroup:
             for lookup in self._included:
                 lookup.refusal = Overloaded(error.reason, error.message, error.details)
         else:
-            self._state.owes = SUSPENSION_AFTER_WASTE
+            self._state.suspended_for = SUSPENSION_AFTER_WASTE
 
     def end(self) -> None:
         """Wakes the other lookups, and the next group of this shape."""
@@ -143,9 +143,9 @@ def observe(
     """Suspends, resumes or starts coalescing for a shape, given the response to a lookup that was sent alone."""
     if (state := shapes.get(lookup.shape)) is not None:
         if is_small(response, items):
-            state.owes = max(0, state.owes - 1)
+            state.suspended_for = max(0, state.suspended_for - 1)
         else:
-            state.owes = max(state.owes, SUSPENSION_AFTER_LARGE)
+            state.suspended_for = max(state.suspended_for, SUSPENSION_AFTER_LARGE)
     elif is_small(response, items) and lookup.has_only_coalesced_fields():
         if len(shapes) >= SHAPES_MAX:
             shapes.clear()

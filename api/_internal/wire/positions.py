@@ -29,7 +29,7 @@ POSITION_BYTES_MAX = 1024 * 1024
 """Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
 
 
-class Cursor(msgspec.Struct, array_like=True, frozen=True):
+class QueryCursor(msgspec.Struct, array_like=True, frozen=True):
     """The position of a Query.
 
     `edge` is the index position at which the next page begins, and empty at the beginning of the query. For a count,

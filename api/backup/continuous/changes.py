@@ -11,7 +11,7 @@ from ....ring.hashing import partition_of
 from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged
-from ..workers import side_by_side
+from ..workers import parallel_map
 from .points import MERGED_CHUNK, BackupPoint, PointId, changes_name, points_among
 from .series import point_named, series_named
 from .spool import Spool
@@ -58,7 +58,7 @@ class ChangesReader:
 
     def check(self, points: Iterable[PointId]) -> None:
         """Read each restore point's own change files, which `add` skips where a series has merged changes."""
-        for _ in self._changes(side_by_side(self._read, points)):
+        for _ in self._changes(parallel_map(self._read, points)):
             pass
 
     def _add_series(self, last: BackupPoint, marker: int, spool: Spool) -> AddedPoints:
@@ -73,7 +73,7 @@ class ChangesReader:
         def needed() -> Iterator[BackupPoint]:
             nonlocal added
             yield last
-            for point in side_by_side(self._read, reversed(earlier)):
+            for point in parallel_map(self._read, reversed(earlier)):
                 if point.name != added.first.previous:  # then `add` names the missing one
                     return
                 check_is_previous(point, added.first)
@@ -99,7 +99,7 @@ class ChangesReader:
 
     def _changes(self, points: Iterable[BackupPoint]) -> Iterator[list[ArchivedRecord]]:
         chunks = ((each, number) for each in points for number in range(PointId.parse(each.name).chunks))
-        return side_by_side(self._chunk, chunks)
+        return parallel_map(self._chunk, chunks)
 
     def _chunk(self, chunk: tuple[BackupPoint, int]) -> list[ArchivedRecord]:
         point, number = chunk

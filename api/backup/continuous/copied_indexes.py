@@ -16,7 +16,7 @@ from ...client._core.declared_indexes import definition_of
 from ...errors import format_key
 from ..contents import ArchivedIndex
 from ..index_creation import create_archived_index
-from ..patience import Patience
+from ..retrier import Retrier
 from .points import BackupPoint
 
 
@@ -36,12 +36,12 @@ class CopiedIndexes:
         self,
         *,
         client: Client,
-        patience: Patience,
+        retrier: Retrier,
         note: Callable[[str], object],
         while_in_charge: Callable[[Callable[[], Any]], Any],
     ) -> None:
         self._client = client
-        self._call = patience.call
+        self._call = retrier.call
         self._note = note
         self._while_in_charge = while_in_charge
         self._failed: dict[ArchivedIndex, str] = {}

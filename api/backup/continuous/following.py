@@ -35,7 +35,7 @@ from ..errors import (
 )
 from ..instants import BEGIN_TIMEOUT_S, records_in_page
 from ..origins import has_replaced, readable_manifests
-from ..patience import Patience
+from ..retrier import Retrier
 from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import has_moved_quotas, moved_from
@@ -83,7 +83,7 @@ class FollowOptions:
     """Names the destination in the status of the cluster. The default is its address."""
 
 
-class Stored(NamedTuple):
+class StoredSnapshot(NamedTuple):
     """The newest snapshot of a journal that the destination has: the restore `point`, or else the `base` backup."""
 
     cluster_id: str
@@ -138,7 +138,7 @@ def follow_cluster(
                 break
 
 
-def last_stored(destination: BackupDestination) -> Stored | None:
+def last_stored(destination: BackupDestination) -> StoredSnapshot | None:
     """The newest stored snapshot that an archiver can continue from, if any. Raises BackupError."""
     has_later_backup = False
     for state in reversed(TimelineReader(destination).timeline.states):
@@ -152,8 +152,8 @@ def last_stored(destination: BackupDestination) -> Stored | None:
     return None
 
 
-def stored_point(point: BackupPoint) -> Stored:
-    return Stored(
+def stored_point(point: BackupPoint) -> StoredSnapshot:
+    return StoredSnapshot(
         cluster_id=point.cluster_id,
         base=point.base,
         base_marker=point.base_marker,
@@ -165,9 +165,9 @@ def stored_point(point: BackupPoint) -> Stored:
     )
 
 
-def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
+def stored_base(destination: BackupDestination, base: BackupManifest) -> StoredSnapshot:
     segments = destination.backup(base.id).inventory().segments
-    return Stored(
+    return StoredSnapshot(
         cluster_id=base.origin.cluster_id if base.origin else "",
         base=base.id,
         base_marker=base.marker,
@@ -179,7 +179,7 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
     )
 
 
-def is_taken_over(destination: BackupDestination, stored: Stored) -> bool:
+def is_taken_over(destination: BackupDestination, stored: StoredSnapshot) -> bool:
     """Whether another cluster has made the newest backup, with `--new-cluster`. Later restore points are useless."""
     newest = next((each for each in readable_manifests(destination) if each.origin), None)
     return newest is not None and has_replaced(newest, stored.cluster_id, stored.base)
@@ -197,8 +197,8 @@ class Archiver:
         self._options = options
         self._slot = default_slot(destination) if options.slot is None else check_slot_name(options.slot)
         self._events = events
-        self._patience = Patience(inf, events.note)
-        self._stored: Stored | None = None
+        self._retrier = Retrier(inf, events.note)
+        self._stored: StoredSnapshot | None = None
         self._mode_at_start = ClusterMode()
         self._series: SeriesWriter | None = None
         self._series_id = ""
@@ -206,11 +206,11 @@ class Archiver:
         self._renew_at = inf
         self._is_clock_behind = False
         self._reading = ClockReading(now_ms(), 0, monotonic_ms())
-        self._inherited: list[Stored] = []
+        self._inherited: list[StoredSnapshot] = []
         """The snapshots found since this archiver's last restore point. Their times may be from before a clock step."""
 
     def is_frozen_since(self, point: BackupPoint) -> bool:
-        mode = self._patience.call(self._calls.mode)
+        mode = self._retrier.call(self._calls.mode)
         return mode.kind == ClusterMode.KIND_FROZEN and mode.step != point.frozen_step
 
     def store_point(self, stop: Event | None = None) -> BackupPoint:
@@ -225,13 +225,13 @@ class Archiver:
             self._check_not_superseded()
             stored = self._find_start(lost=lost, stop=stop)
         self._stored = stored_point(point)
-        self._patience.call(self._calls.record_point, point.created_ms, slot=self._slot, journal=point.journal)
+        self._retrier.call(self._calls.record_point, point.created_ms, slot=self._slot, journal=point.journal)
         self._events.progress(f"last point {time_text(point.created_ms)}", 0, 0)
         return point
 
     def _warn_of_shared_slot(self, journal: bytes) -> None:
         """Warn if other backups have used the slot. That is no error: a new destination may replace a lost one."""
-        if self._patience.call(is_slot_of_another, self._client, self._destination, self._slot, journal):
+        if self._retrier.call(is_slot_of_another, self._client, self._destination, self._slot, journal):
             self._events.note(
                 f"warning: the slot {self._slot} was used by other backups. If those are still followed, choose "
                 "another --slot: in one slot, each hides the lag of the other"
@@ -268,9 +268,9 @@ class Archiver:
         if self._stored is not None and is_taken_over(self._destination, self._stored):
             raise FollowerSuperseded(f"another cluster is backed up to {self._destination} now, so this has stopped")
 
-    def _find_start(self, *, lost: Stored | None, stop: Event | None = None) -> Stored:
+    def _find_start(self, *, lost: StoredSnapshot | None, stop: Event | None = None) -> StoredSnapshot:
         """The snapshot to continue from. An archiver that is being replaced may have stored one after `lost`."""
-        call = self._patience.call
+        call = self._retrier.call
         note = self._events.note
         mode = call(self._calls.mode)
         if mode.kind == ClusterMode.KIND_STANDBY:
@@ -308,20 +308,20 @@ class Archiver:
         self._inherited.append(stored)  # it may have been resumed
         return stored
 
-    def _own_last_stored(self) -> Stored | None:
+    def _own_last_stored(self) -> StoredSnapshot | None:
         stored = last_stored(self._destination)
         if stored is None or is_taken_over(self._destination, stored):
             return None
-        return stored if stored.cluster_id == self._patience.call(self._client.admin.topology).cluster_id else None
+        return stored if stored.cluster_id == self._retrier.call(self._client.admin.topology).cluster_id else None
 
-    def _pause_after_gap(self, lost: Stored, stop: Event) -> None:
+    def _pause_after_gap(self, lost: StoredSnapshot, stop: Event) -> None:
         """Back off if gaps follow each other. A freeze ends the pause, because writers then wait for the archiver."""
         bases_ms = [each.created_ms for each in readable_manifests(self._destination) if each.journal]
         if not (pause_s := pause_after_gap_s(bases_ms, lost.created_ms)):
             return
         self._events.note(f"warning: one gap follows another, so that waits {pause_s:.0f} s: see `ringhold status`")
         ends_at = time.monotonic() + pause_s
-        while time.monotonic() < ends_at and self._patience.call(self._calls.mode).kind == ClusterMode.KIND_NORMAL:
+        while time.monotonic() < ends_at and self._retrier.call(self._calls.mode).kind == ClusterMode.KIND_NORMAL:
             if stop.wait(MODE_POLL_S):
                 raise Stopped
         self._check_not_superseded()
@@ -340,7 +340,7 @@ class Archiver:
                 base = create_backup(self._client, self._destination, options, self._events)
             except BackupStopped as stopped:
                 if stopped.error.reason != Reason.INSTANT_LOST:
-                    raise stopped.error from stopped  # `Patience` repeats it if the fault may pass
+                    raise stopped.error from stopped  # `Retrier` repeats it if the fault may pass
                 # A scheduled `create --resume` may have finished the backup, and ended its instant.
                 finished = self._destination.backups()[-1].manifest()
                 if finished is None:
@@ -360,7 +360,7 @@ class Archiver:
             return False
         return begun is not None and bool(begun.journal)
 
-    def _point_after(self, stored: Stored) -> BackupPoint | None:
+    def _point_after(self, stored: StoredSnapshot) -> BackupPoint | None:
         """Take and store the restore point after `stored`. None if the journal does not continue from there."""
         series, self._series = self._series, None  # after a failure it may have a part of a point
         # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
@@ -379,14 +379,14 @@ class Archiver:
             )
         return None
 
-    def _take_point(self, stored: Stored) -> BeginInstantResponse:
+    def _take_point(self, stored: StoredSnapshot) -> BeginInstantResponse:
         lease_s = self._options.lag_s_max
         intervals = [each.interval for each in stored.segments]
-        taken = self._patience.call(self._calls.take_point, stored.journal, intervals, lease_s, timeout=BEGIN_TIMEOUT_S)
+        taken = self._retrier.call(self._calls.take_point, stored.journal, intervals, lease_s, timeout=BEGIN_TIMEOUT_S)
         self._renew_at = time.monotonic() + lease_s / 2
         return taken
 
-    def _write_point(self, series: SeriesWriter, stored: Stored, taken: BeginInstantResponse) -> BackupPoint:
+    def _write_point(self, series: SeriesWriter, stored: StoredSnapshot, taken: BeginInstantResponse) -> BackupPoint:
         created_ms = self._time_of(taken, stored)
         if any(each.is_standby for each in taken.partitions):
             raise WrongMode(NOT_A_STANDBY)
@@ -403,7 +403,7 @@ class Archiver:
                 series.add(record)
 
         def tick() -> None:
-            self._patience.report()
+            self._retrier.report()
             # The first point after a backup of hours may have gigabytes. A point that is not stored renews the lease.
             if time.monotonic() >= self._renew_at:
                 self._take_point(stored)
@@ -415,7 +415,7 @@ class Archiver:
         self._series = series
         return point
 
-    def _time_of(self, taken: BeginInstantResponse, stored: Stored) -> int:
+    def _time_of(self, taken: BeginInstantResponse, stored: StoredSnapshot) -> int:
         earliest_ms = self._reading.earliest_at(monotonic_ms())  # first, so that a delay here looks like no step
         clock_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
         by_log_time_ms = [each.time_at(taken) for each in self._inherited]
@@ -428,7 +428,7 @@ class Archiver:
         self._is_clock_behind = behind_ms > BEHIND_MS_MAX
         return created_ms
 
-    def _begin_series(self, stored: Stored, ended: SeriesWriter | None) -> SeriesWriter:
+    def _begin_series(self, stored: StoredSnapshot, ended: SeriesWriter | None) -> SeriesWriter:
         head = SeriesHead(
             cluster_id=stored.cluster_id,
             base=stored.base,
@@ -447,7 +447,7 @@ class Archiver:
         after = b""
         while True:
             pause_work(0)  # so that Ctrl-C does not wait for a long interval
-            page = self._patience.call(self._calls.read_journal, journal, partition, interval, after)
+            page = self._retrier.call(self._calls.read_journal, journal, partition, interval, after)
             yield from records_in_page(page)
             if not (after := page.next_after):
                 return
@@ -457,7 +457,7 @@ def monotonic_ms() -> float:
     return 1000 * time.monotonic()
 
 
-def continues(taken: BeginInstantResponse, stored: Stored) -> bool:
+def continues(taken: BeginInstantResponse, stored: StoredSnapshot) -> bool:
     """Whether `taken` is later than `stored`. After a rollback, an idle partition differs only in its marker."""
     pairs = zip(taken.partitions, stored.segments, strict=True)
     return taken.partitions[0].marker > stored.marker and all(now.revision >= then.revision for now, then in pairs)
@@ -470,7 +470,7 @@ def witnessed_since(taken: BeginInstantResponse, marker: int) -> tuple[bytes, ..
 
 
 def describe_point(
-    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, mode: ClusterMode
+    name: str, before: StoredSnapshot, taken: BeginInstantResponse, every_ms: int, mode: ClusterMode
 ) -> BackupPoint:
     return BackupPoint(
         name=name,

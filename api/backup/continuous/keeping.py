@@ -12,10 +12,10 @@ from ..contents import BEGUN
 from ..destination import BackupDestination
 from ..errors import BackupNotFound, InvalidBackupOptions, RestoreRefused, RestoreSuperseded, WrongMode
 from ..instants import BEGIN_TIMEOUT_S
-from ..patience import Patience
 from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..restored_quotas import present_quotas
+from ..retrier import Retrier
 from ..saved_positions import has_records
 from ..stores import FolderStore
 from ..workers import BackupEvents
@@ -53,12 +53,12 @@ def keep_standby(
     check_options(options)
     if options.backup_id or options.at or options.prefix or options.to_prefix or options.only_missing:
         raise InvalidBackupOptions("--follow copies all records: omit --id, --at, the prefixes and --only-missing")
-    patience = Patience(inf, events.note)
+    retrier = Retrier(inf, events.note)
     point = first_point(destination, events, stop)
     try:
-        standby = begin_standby(client, destination, point, patience, options, events)
+        standby = begin_standby(client, destination, point, retrier, options, events)
         events.note(f"the standby has the state of {time_text(point.created_ms)}, and follows {destination}")
-        while not stop.is_set() and is_still_in_charge(client, standby, patience, stop):
+        while not stop.is_set() and is_still_in_charge(client, standby, retrier, stop):
             if (newest := newest_point_after(destination, point.name)) is None:
                 stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
             elif not standby.has(point := newest.read()):
@@ -67,16 +67,16 @@ def keep_standby(
         if error.reason not in TAKEN_OVER:
             raise
     if not stop.is_set():
-        position = position_of(patience.call(client.admin.backups.mode))
+        position = position_of(retrier.call(client.admin.backups.mode))
         if position is None or not position.is_promoting:
             raise RestoreSuperseded("another command has taken over the standby, so this one has stopped")
         events.note("`ringhold backup promote` has taken over the standby")
 
 
-def is_still_in_charge(client: Client, standby: Standby, patience: Patience, stop: Event) -> bool:
+def is_still_in_charge(client: Client, standby: Standby, retrier: Retrier, stop: Event) -> bool:
     """Whether this process is still in charge. It first waits while a backup or an export takes its snapshot."""
     give_up_at = time.monotonic() + BEGIN_TIMEOUT_S
-    while (state := patience.call(client.admin.backups.state)).mode.step == standby.mode.step:
+    while (state := retrier.call(client.admin.backups.state)).mode.step == standby.mode.step:
         if not state.is_whole_point_awaited or time.monotonic() >= give_up_at or stop.wait(MODE_POLL_S):
             return True
     return False
@@ -101,12 +101,12 @@ def begin_standby(
     client: Client,
     destination: BackupDestination,
     point: BackupPoint,
-    patience: Patience,
+    retrier: Retrier,
     options: RestoreOptions,
     events: BackupEvents,
 ) -> Standby:
     """Check the cluster and the files, take the cluster over, and bring it to the restore point."""
-    call = patience.call
+    call = retrier.call
     mode = call(client.admin.backups.mode)
     cluster_id = call(client.admin.topology).cluster_id
     if cluster_id == point.cluster_id:
@@ -123,7 +123,7 @@ def begin_standby(
         events.note("warning: the last run had --no-users and this one has not, so the users are copied from now on")
     position = position.started_with(ttl=options.ttl, with_users=options.with_users)
     call(note_if_ttls_run, client, position, events)
-    standby = Standby(client=client, mode=mode, position=position, patience=patience, options=options, events=events)
+    standby = Standby(client=client, mode=mode, position=position, retrier=retrier, options=options, events=events)
     is_repeated = gains_users and point.marker == position.reached_marker
     changes = None if standby.has(point) and not is_repeated else standby.read_changes(destination, point)
     try:

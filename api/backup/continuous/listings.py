@@ -13,10 +13,10 @@ from ..contents import BackupManifest
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupTooNew, WrongBackupKey
 from ..origins import readable_manifest
-from ..workers import side_by_side
+from ..workers import parallel_map
 from .points import PointId, SeriesHead, changes_name, points_among
 from .series import point_named, series_ids, series_named
-from .timeline import Base, Choice, Listing, Series, Timeline, timeline_of
+from .timeline import Base, ChosenState, Listing, Series, Timeline, timeline_of
 
 
 class TimelineReader:
@@ -28,11 +28,11 @@ class TimelineReader:
 
     def __init__(self, destination: BackupDestination, backups: Sequence[BackupManifest] | None = None) -> None:
         self.destination = destination
-        self.series = {each.id: each for each in side_by_side(self._unlisted, series_ids(destination))}
+        self.series = {each.id: each for each in parallel_map(self._unlisted, series_ids(destination))}
         while self._list(self._ends()):
             pass
         if backups is None:  # after the series, so that none is seen without its base
-            backups = list(filter(None, side_by_side(readable_manifest, destination.backups())))
+            backups = list(filter(None, parallel_map(readable_manifest, destination.backups())))
         self._backups = backups
         self._markers: dict[PointId, int] = {}
         self.timeline = self.timeline_with(backups)
@@ -48,7 +48,7 @@ class TimelineReader:
             self.timeline = self.timeline_with(self._backups)
         return has_listed
 
-    def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> Choice:
+    def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> ChosenState:
         """The last state up to a time, after listing the series around that time. See `Timeline.choose`."""
         self.list_around(at_ms)
         earlier = [each.point for each in self.timeline.states if each.point and each.created_ms <= at_ms]
@@ -108,7 +108,7 @@ class TimelineReader:
 
     def _list(self, ids: Iterable[str]) -> bool:
         wanted = [each for each in ids if each in self.series and not self.series[each].is_listed]
-        self.series.update((each.id, each) for each in side_by_side(self._listed, wanted))
+        self.series.update((each.id, each) for each in parallel_map(self._listed, wanted))
         return bool(wanted)
 
     def _unlisted(self, series_id: str) -> Series:

@@ -16,7 +16,7 @@ from ..errors import (
     BackupInterrupted,
     BackupStopped,
 )
-from ..patience import PASSING_ERRORS, Patience
+from ..retrier import PASSING_ERRORS, Retrier
 from ..workers import BackupEvents
 from .copied_access import note_own_access
 from .copied_indexes import digest_of
@@ -63,8 +63,8 @@ def promote_standby(
     """
     events = events or BackupEvents()
     planner = PromotionPlanner(client=client, destination=destination, events=events, at=at, force=force, ticket=ticket)
-    patience = planner.patience
-    complete_earlier_promotion(client, patience)
+    retrier = planner.retrier
+    complete_earlier_promotion(client, retrier)
     planned, target = planner.wait_for_target(wait_s)
     standby = take_over(planner, must_be_whole=destination is None and not force)
     try:
@@ -77,19 +77,19 @@ def promote_standby(
                 standby.apply(target.point, target.changes)
             if not force:
                 planner.check_no_restore()
-        return finish(client, standby, target.point if target else None, patience, events)
+        return finish(client, standby, target.point if target else None, retrier, events)
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
     except KeyboardInterrupt as error:
         raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
 
 
-def complete_earlier_promotion(client: Client, patience: Patience) -> None:
+def complete_earlier_promotion(client: Client, retrier: Retrier) -> None:
     """Send the mode of an earlier promotion again. If that was interrupted, some partitions may lack it."""
     calls = client.admin.backups
-    mode = patience.call(calls.mode)
+    mode = retrier.call(calls.mode)
     if mode.kind == ClusterMode.KIND_NORMAL and mode.position:
-        patience.call(calls.change_mode, next_mode(mode, mode.kind))
+        retrier.call(calls.change_mode, next_mode(mode, mode.kind))
 
 
 def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
@@ -124,7 +124,7 @@ def given_up_on_error(standby: Standby) -> Iterator[None]:
 
 
 def finish(
-    client: Client, standby: Standby, point: BackupPoint | None, patience: Patience, events: BackupEvents
+    client: Client, standby: Standby, point: BackupPoint | None, retrier: Retrier, events: BackupEvents
 ) -> Promotion:
     """Make the standby writable, wait for its indexes, and report how it differs from the source."""
     position = standby.position
@@ -134,13 +134,13 @@ def finish(
         problems.append(
             "the cluster has no complete restore point: records may be missing, and transactions incomplete"
         )
-    declared = [each for each in patience.call(client.list_indexes) if each.state != "DROPPING"]
+    declared = [each for each in retrier.call(client.list_indexes) if each.state != "DROPPING"]
     if whole is not None and digest_of(declared) != whole.indexes_digest:
         problems.append("the declared indexes differ from the source: see `ringhold index list`")
     building = {each.name for each in declared if each.state != "READY"}
     if point is not None and whole is not None and point.name == whole.name:
         if position.with_users:
-            patience.call(note_own_access, client, point.access, events.note)
+            retrier.call(note_own_access, client, point.access, events.note)
         for index in (each for each in point.indexes if each.name in point.unready):
             began = f"index {index.name!r} was not ready in the source, and is being built"
             events.note(f"warning: {standby.indexes.create(index, wait=False) or began}")
@@ -152,7 +152,7 @@ def finish(
         events.note("the cluster takes writes; waiting for its indexes")
     while building:
         time.sleep(BUILD_POLL_S)
-        indexes = [each for each in patience.call(client.list_indexes) if each.name in building]
+        indexes = [each for each in retrier.call(client.list_indexes) if each.name in building]
         problems += [f"index {each.name!r} has failed" for each in indexes if each.state == "FAILED"]
         building = {each.name for each in indexes if each.state not in ("READY", "FAILED")}
     return Promotion(

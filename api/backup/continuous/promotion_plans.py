@@ -26,9 +26,9 @@ from ..errors import (
     WrongMode,
 )
 from ..origins import has_replaced
-from ..patience import Patience
 from ..restore_options import RestoreOptions
 from ..restored_quotas import own_quotas_text, plan_quotas, present_quotas
+from ..retrier import Retrier
 from ..workers import BackupEvents
 from .copied_access import plan_access
 from .listings import TimelineReader
@@ -63,7 +63,7 @@ class PromotionPlan:
     warnings: tuple[str, ...]
 
 
-class Target(NamedTuple):
+class PromotionTarget(NamedTuple):
     """A restore point, and the changes that lead there. `restores` has the progress records among them."""
 
     point: BackupPoint
@@ -104,7 +104,7 @@ class PromotionPlanner:
         force: bool,
         ticket: str | None,
     ) -> None:
-        self.patience = Patience(RestoreOptions().retry_for_s, events.note)
+        self.retrier = Retrier(RestoreOptions().retry_for_s, events.note)
         self._client = client
         self._destination = destination
         self._events = events
@@ -121,7 +121,7 @@ class PromotionPlanner:
 
     def standby(self) -> Standby:
         """The standby in its current mode and position."""
-        mode = self.patience.call(self._client.admin.backups.mode)
+        mode = self.retrier.call(self._client.admin.backups.mode)
         position = position_of(mode)
         if position is None or mode.kind == ClusterMode.KIND_FROZEN:
             raise WrongMode("this cluster is not a standby")
@@ -135,12 +135,12 @@ class PromotionPlanner:
             client=self._client,
             mode=mode,
             position=position,
-            patience=self.patience,
+            retrier=self.retrier,
             options=RestoreOptions(),
             events=self._events,
         )
 
-    def wait_for_target(self, wait_s: float) -> tuple[Standby, Target | None]:
+    def wait_for_target(self, wait_s: float) -> tuple[Standby, PromotionTarget | None]:
         """Find the target. With a ticket it retries, since a mirrored destination gets files late, in any order."""
         if not wait_s >= 0:
             raise InvalidBackupOptions("--wait is at least 0")
@@ -157,7 +157,7 @@ class PromotionPlanner:
             self._events.progress("waiting for the ticket's restore point", 0, 0)
             time.sleep(TICKET_POLL_S)
 
-    def target_for(self, standby: Standby) -> Target | None:
+    def target_for(self, standby: Standby) -> PromotionTarget | None:
         """The target for a standby. None if the standby stays where it is."""
         position, destination = standby.position, self._destination
         if destination is None:
@@ -197,7 +197,7 @@ class PromotionPlanner:
         if point.frozen_step != self._ticket.frozen_step:
             raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
 
-    def _target_at(self, standby: Standby, destination: BackupDestination, last_ms: int) -> Target | None:
+    def _target_at(self, standby: Standby, destination: BackupDestination, last_ms: int) -> PromotionTarget | None:
         """The target up to `last_ms`. A point that the standby has is reapplied, since indexes and users may differ."""
         at_ms, whole = self._at_ms, standby.position.whole
         point = check_source(last_point(destination, last_ms, self._events), standby.position)
@@ -215,13 +215,15 @@ class PromotionPlanner:
         def observe(batch: list[ArchivedRecord]) -> None:
             restores.update((each.key, each.value) for each in batch if POSITION_KEY.fullmatch(each.key))
 
-        return Target(point, standby.read_changes(destination, point, may_go_back=is_chosen, observe=observe), restores)
+        return PromotionTarget(
+            point, standby.read_changes(destination, point, may_go_back=is_chosen, observe=observe), restores
+        )
 
-    def check_no_restore(self, unapplied: Target | None = None) -> None:
+    def check_no_restore(self, unapplied: PromotionTarget | None = None) -> None:
         """Refuse a state in which a restore into the source was unfinished. Its progress record shows that."""
         values: dict[bytes, bytes] = {}
         if unapplied is None or isinstance(unapplied.changes, Spool):
-            present = self.patience.call(lambda: list(self._client.scan(prefix=POSITION_PREFIX)))
+            present = self.retrier.call(lambda: list(self._client.scan(prefix=POSITION_PREFIX)))
             values = {each.key: each.value for each in present}
         if unapplied is not None:
             values |= unapplied.restores
@@ -232,7 +234,7 @@ class PromotionPlanner:
                     "unfinished: choose another with --at, or promote with --as-is --force and resume that restore"
                 )
 
-    def describe(self, standby: Standby, target: Target | None) -> PromotionPlan:
+    def describe(self, standby: Standby, target: PromotionTarget | None) -> PromotionPlan:
         position = standby.position
         point = position.exact_point if target is None else target.point
         was_frozen = bool(point and point.frozen_step)
@@ -250,7 +252,7 @@ class PromotionPlanner:
                 "the users and tokens differ from the source, because `restore --follow` last ran with --no-users"
             )
         if target is not None and (quotas := target.point.access.quotas) is not None:
-            planned = plan_quotas(quotas, self.patience.call(present_quotas, self._client), position.quotas)
+            planned = plan_quotas(quotas, self.retrier.call(present_quotas, self._client), position.quotas)
             warnings += [own_quotas_text(planned)] if planned.own else []
         elif target is not None or (position.whole and not position.whole.has_quotas and not position.problems):
             warnings.append("the quotas may differ from the source's, because version 0.3.0 did not back them up")
@@ -267,8 +269,8 @@ class PromotionPlanner:
 
     def _revived_tokens(self, position: StandbyPosition, point: BackupPoint) -> dict[str, str]:
         """The tokens of a restore point that were revoked since, in the standby or the source, with their users."""
-        present = self.patience.call(self._client.admin.list_access)
-        caller = self.patience.call(self._client.whoami).user
+        present = self.retrier.call(self._client.admin.list_access)
+        caller = self.retrier.call(self._client.whoami).user
         copied = plan_access(point.access, present, position.access, caller).copied.tokens
         has_had = copied if point.marker < position.reached_marker else position.access.tokens
         revoked = has_had - {each.id for each in present.tokens}

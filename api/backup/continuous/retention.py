@@ -10,7 +10,7 @@ from typing import NamedTuple
 from ..destination import BackupDestination
 from ..origins import readable_manifest
 from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, describe_backup, list_backups
-from ..workers import side_by_side
+from ..workers import parallel_map
 from .listings import TimelineReader
 from .points import PointId, SeriesHead, SeriesSummary
 from .series import series_named
@@ -159,9 +159,9 @@ def prunable_series(
         return []
     removed = {each.id for each in pruned}
     folders = [each for each in destination.backups() if each.id not in removed]
-    manifests = dict(zip(folders, side_by_side(readable_manifest, folders), strict=True))
+    manifests = dict(zip(folders, parallel_map(readable_manifest, folders), strict=True))
     # Only these are listed: a backup of 100 GB has 100,000 files.
-    others = list(filter(None, side_by_side(describe_backup, [each for each in folders if not manifests[each]])))
+    others = list(filter(None, parallel_map(describe_backup, [each for each in folders if not manifests[each]])))
     if any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in others):
         return []  # any point may continue a backup whose manifest is lost
     staying = list(filter(None, [*manifests.values(), *(each.manifest for each in others)]))
@@ -184,5 +184,5 @@ def prunable_series(
 
 def remove_series(destination: BackupDestination, series: Iterable[ListedSeries]) -> None:
     """Delete the series returned by `prunable_series`. Call `remove_backups` first."""
-    for _ in side_by_side(lambda each: series_named(destination, each.id).remove(), series):
+    for _ in parallel_map(lambda each: series_named(destination, each.id).remove(), series):
         pass

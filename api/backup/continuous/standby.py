@@ -31,10 +31,10 @@ from ..chains import KEY_OF, BackupChain, differences
 from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupError, RestoreRefused
-from ..instants import LeasedInstant, begin_instant, records_in_page
-from ..patience import Patience
+from ..instants import LeasedSnapshot, begin_snapshot, records_in_page
 from ..restore_options import RestoreOptions
 from ..restored_quotas import change_quota, plan_quotas, present_quotas
+from ..retrier import Retrier
 from ..selection import RestoreSelection, in_batches, size_of
 from ..workers import BackupEvents, SegmentWorkers
 from .changes import changes_since
@@ -62,32 +62,32 @@ class Standby:
         client: Client,
         mode: ClusterMode,
         position: StandbyPosition,
-        patience: Patience,
+        retrier: Retrier,
         options: RestoreOptions,
         events: BackupEvents,
     ) -> None:
         self.mode = mode
         self.indexes = CopiedIndexes(
-            client=client, patience=patience, note=events.note, while_in_charge=self.while_in_charge
+            client=client, retrier=retrier, note=events.note, while_in_charge=self.while_in_charge
         )
         self._client = client
         self._calls = client.admin.backups
-        self._patience = patience
+        self._retrier = retrier
         self._options = options
         self._events = events
-        topology = patience.call(client.admin.topology)
+        topology = retrier.call(client.admin.topology)
         self._partitions = len(topology.partitions)
         self.position = position.in_cluster(topology.cluster_id)
 
     def change_mode(self, kind: "ClusterMode.Kind") -> None:
         mode = next_mode(self.mode, kind, self.position)
-        self._patience.call(self._calls.change_mode, mode)
+        self._retrier.call(self._calls.change_mode, mode)
         self.mode = mode
 
     def save(self) -> int:
         """Store the position with the next step, and return that step."""
         mode = next_mode(self.mode, ClusterMode.KIND_STANDBY, self.position)
-        lasting = self._patience.call(self._calls.advance_standby, mode)
+        lasting = self._retrier.call(self._calls.advance_standby, mode)
         self.mode = mode
         whole = self.position.exact_point
         if whole is not None and lasting != whole.lasting:
@@ -107,7 +107,7 @@ class Standby:
                 raise error_for(Reason.MODE_CHANGED, "another command has taken over the standby")
             return change()
 
-        return self._patience.call(attempt)
+        return self._retrier.call(attempt)
 
     def has(self, point: BackupPoint) -> bool:
         """Whether the standby has completely applied this restore point or a later one."""
@@ -171,7 +171,7 @@ class Standby:
         for batch in in_batches(records):
             observe(batch)
             limits.observe(live_among(batch, selection))
-        self._patience.call(limits.ask, self._client)
+        self._retrier.call(limits.ask, self._client)
 
     def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
         """Write a restore point to the standby. Every part can be repeated, also for a later restore point."""
@@ -215,14 +215,14 @@ class Standby:
         highest = max(each.revision for each in point.segments)
         if self.position.revision_floor < highest + VERSIONS_AHEAD:
             floor = highest + 2 * VERSIONS_AHEAD
-            self._patience.call(self._calls.prepare_restore, [floor])
-            self._patience.call(self._calls.prepare_restore, [0])  # no later restore may use the skipped versions
+            self._retrier.call(self._calls.prepare_restore, [floor])
+            self._retrier.call(self._calls.prepare_restore, [0])  # no later restore may use the skipped versions
             self.position = self.position.raised_to(floor)
 
     def _copy_state(self, point: BackupPoint, chain: PointChain) -> None:
-        call = self._patience.call
-        own = call(begin_instant, self._client)
-        instant = LeasedInstant(self._client, own.instant)
+        call = self._retrier.call
+        own = call(begin_snapshot, self._client)
+        instant = LeasedSnapshot(self._client, own.instant)
         is_empty = not any(each.keys for each in own.partitions)
 
         def keep() -> None:
@@ -238,7 +238,7 @@ class Standby:
                 instant.end()  # it would preserve a row for each record
                 # These need no build then. A unique index of 0.2.0 may have duplicates, and must not keep them out.
                 self.indexes.create_missing([each for each in ready_indexes(point) if not each.unique])
-            self._copy(point, changes_from_instant(own, chain, read), chain.inventory.manifest.records, keep)
+            self._copy(point, changes_from_snapshot(own, chain, read), chain.inventory.manifest.records, keep)
         finally:
             instant.end()
 
@@ -247,13 +247,13 @@ class Standby:
     ) -> None:
         def tick(written: int) -> None:
             keep()
-            self._patience.report()
+            self._retrier.report()
             self._events.progress(f"applying {time_text(point.created_ms)}", written, total)
 
         copier = RecordCopier(
             client=self._client,
             selection=self._selection(point),
-            patience=self._patience,
+            retrier=self._retrier,
             bytes_per_s_max=self._options.bytes_per_s_max,
             tick=tick,
             indexes=self.indexes,
@@ -262,7 +262,7 @@ class Standby:
 
     def _copy_access(self, point: BackupPoint) -> list[str]:
         """Copy users, roles and tokens, and return the problems. They must not keep records from being copied."""
-        call = self._patience.call
+        call = self._retrier.call
         admin = self._client.admin
         caller = call(self._client.whoami).user
         plan = plan_access(point.access, call(admin.list_access), self.position.access, caller)
@@ -282,7 +282,7 @@ class Standby:
         """Copy the quotas, and return the problems. Quotas take effect when the standby is promoted."""
         if point.access.quotas is None or not (point.access.quotas or self.position.quotas):
             return []
-        plan = plan_quotas(point.access.quotas, self._patience.call(present_quotas, self._client), self.position.quotas)
+        plan = plan_quotas(point.access.quotas, self._retrier.call(present_quotas, self._client), self.position.quotas)
         if plan.changes:  # saved first, as for users
             self.position = self.position.with_quotas(self.position.quotas | plan.copied)
             self.save()
@@ -301,14 +301,14 @@ class RecordCopier:
         *,
         client: Client,
         selection: RestoreSelection,
-        patience: Patience,
+        retrier: Retrier,
         indexes: CopiedIndexes,
         bytes_per_s_max: int | None,
         tick: Callable[[int], None],
     ) -> None:
         self._calls = client.admin.backups
         self._selection = selection
-        self._parts = PartWriter(patience)
+        self._parts = PartWriter(retrier)
         self._bytes_per_s_max = bytes_per_s_max
         self._tick = tick
         self._indexes = indexes
@@ -373,7 +373,7 @@ def live_among(changes: Iterable[ArchivedRecord], selection: RestoreSelection) -
     return live
 
 
-def changes_from_instant(
+def changes_from_snapshot(
     own: BeginInstantResponse, wanted: BackupChain, read: Callable[[int, bytes], ReadInstantResponse]
 ) -> Iterator[ArchivedRecord]:
     """The changes that turn the standby's `own` snapshot into the `wanted` state. `read` gets the page after a key.

@@ -78,7 +78,7 @@ class State(NamedTuple):
     is_aside: bool = False
 
 
-class Choice(NamedTuple):
+class ChosenState(NamedTuple):
     """The `state` chosen for a time, and the `following` restore point."""
 
     state: State
@@ -94,7 +94,7 @@ class Timeline:
     states: Sequence[State]
     bases: Mapping[str, Sequence[Base]]
 
-    def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> Choice:
+    def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> ChosenState:
         """The last state up to a time. With `backup_id`, no other backup counts. Raises BackupError."""
         states = self.states if backup_id is None else self.states[self.position_of(backup_id) :]
         states = [
@@ -117,7 +117,7 @@ class Timeline:
         if state.created_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
             early = timedelta(seconds=(at_ms - state.created_ms) // 1000)
             warnings.append(f"the last state before that time is {early} older, from {time_text(state.created_ms)}")
-        return Choice(state, following, warnings)
+        return ChosenState(state, following, warnings)
 
     def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
         """The backups from which a point can be restored, the best first. Raises BackupError if there is none."""

@@ -13,7 +13,7 @@ from threading import Event, Thread
 from ...client import Client
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
-from ..instants import LeasedInstant, begin_instant
+from ..instants import LeasedSnapshot, begin_snapshot
 from .modes import position_of
 from .moments import time_text
 
@@ -37,12 +37,12 @@ def is_of_standby(begun: BeginInstantResponse) -> bool:
     return any(each.is_standby for each in begun.partitions)
 
 
-def begin_whole_instant(client: Client, note: Callable[[str], object] = lambda _text: None) -> BeginInstantResponse:
+def begin_whole_snapshot(client: Client, note: Callable[[str], object] = lambda _text: None) -> BeginInstantResponse:
     """Take a snapshot with whole transactions. Raises Conflict (POINT_INCOMPLETE) and other RingholdError."""
-    begun = begin_instant(client)
+    begun = begin_snapshot(client)
     if not is_of_standby(begun):
         return begun
-    LeasedInstant(client, begun.instant).end()  # it may have a partly applied restore point
+    LeasedSnapshot(client, begun.instant).end()  # it may have a partly applied restore point
     with renewing_pause(client):
         return begin_between_points(client, note)
 
@@ -89,11 +89,11 @@ def begin_between_points(client: Client, note: Callable[[str], object]) -> Begin
 
 def begin_at_step(client: Client, step: int) -> BeginInstantResponse | None:
     """Take a snapshot, and return it if the mode still has this step afterwards. Otherwise the snapshot is ended."""
-    begun = begin_instant(client)
+    begun = begin_snapshot(client)
     is_same_step = False
     try:
         is_same_step = client.admin.backups.mode().step == step
     finally:
         if not is_same_step:
-            LeasedInstant(client, begun.instant).end()
+            LeasedSnapshot(client, begun.instant).end()
     return begun if is_same_step else None

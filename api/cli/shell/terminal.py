@@ -12,7 +12,7 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.output import create_output
 
-from ..._internal.host.durability import FILE_MODE, FOLDER_MODE
+from ..._internal.host.durability import DIRECTORY_MODE, FILE_MODE
 from ..._internal.host.system import set_mode
 from ...limits import MIB
 from ..errors import ExitCode, print_note
@@ -99,7 +99,7 @@ def open_history(path: Path | None) -> History:
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # XDG Base Directory Specification
     path = path or Path(state, "ringhold", "history")
     try:
-        path.parent.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
+        path.parent.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
         with open(path, "r+b", opener=open_private) as file:
             if file.seek(0, os.SEEK_END) > HISTORY_BYTES_MAX:
                 file.seek(-HISTORY_BYTES_MAX // 2, os.SEEK_END)

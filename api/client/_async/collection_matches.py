@@ -15,7 +15,7 @@ from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -109,7 +109,7 @@ async def pages_with_warning(results: AsyncResults[Any]) -> AsyncIterator[list[R
     """Yields the pages of a query that replaces a walk. Warns if there are several, as a record may then be missed."""
     async for page in pages_of(results):
         if results.next_page_token is not None:
-            warn_program(MOVING_RECORDS)
+            warn_application(MOVING_RECORDS)
         yield page
 
 
@@ -230,7 +230,7 @@ async def aggregate_in_nodes(
         return None
     is_in_doubt = doubtful and await count(doubtful)
     if doubtful and not is_in_doubt:
-        warn_program(PASSING_SPELLINGS)
+        warn_application(PASSING_SPELLINGS)
     return None if is_in_doubt else result
 
 
@@ -287,7 +287,7 @@ async def _walked_page(
             raise
         response = GetByIndexResponse()
     if not response.HasField("walked"):
-        warn_program(MOVING_RECORDS)
+        warn_application(MOVING_RECORDS)
         return None
     return response
 

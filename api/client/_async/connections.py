@@ -22,7 +22,7 @@ from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, 
 from .._core.config import ClientConfig
 from .._core.routing import Metadata, Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
-from .._core.window import Traffic
+from .._core.window import ClientWindows
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
@@ -82,7 +82,7 @@ class AsyncConnections:
             return WatchMultiplexer()
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> ClientWindows:
         """The windows and coalescing state of the running loop. Raises what `check_usable` raises."""
         return self._here().traffic
 
@@ -192,7 +192,7 @@ class LoopConnections:
         self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()
         self._cancelled_at = -inf
         self.watches = WatchMultiplexer()
-        self.traffic = Traffic(now_s)
+        self.traffic = ClientWindows(now_s)
         self.background: AsyncRepeater | None = None
         FORKS.loops.add(self)
         FORKS.loop_threads.add(threading.get_ident())
@@ -367,7 +367,7 @@ def may_wait_for_calls(_running: Callable[..., object]) -> bool:
     return True
 
 
-async def pause_before_refusal(_traffic: Traffic, _left_s: float) -> None:
+async def pause_before_refusal(_traffic: ClientWindows, _left_s: float) -> None:
     """Yields to other tasks, in case the refused caller repeats its call at once."""
     await asyncio.sleep(0)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self
 from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
 from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.values.paths import Path, names_of, path_text
 from ...errors import RingholdWarning
 from .._core import call_rules
@@ -81,7 +81,7 @@ class AsyncDiagnostics:
         """Issues warnings. If one is raised as an error, releases the checks, so that the next such call fails too."""
         try:
             for message in messages:
-                warn_program(message)
+                warn_application(message)
         except RingholdWarning:
             for check, subject in self._claimed:
                 self.sender.check_history.release(check, subject)

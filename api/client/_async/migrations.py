@@ -8,7 +8,7 @@ from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
 from .._models.model_checks import RecordProblem
-from .._models.model_migrations import Migration, Move, batches_of
+from .._models.model_migrations import Migration, ShardMove, batches_of
 from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
@@ -48,7 +48,7 @@ class AsyncPageMigration:
         for key in changed:
             self._fail(key, "", f"somebody else has kept changing {format_key(key)}: migrate again")
 
-    def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | Move]:
+    def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | ShardMove]:
         writes = []
         for record in records:
             try:
@@ -61,10 +61,10 @@ class AsyncPageMigration:
                 raise
         return writes
 
-    async def _store(self, writes: Sequence[Set[bytes] | Move]) -> list[bytes]:
+    async def _store(self, writes: Sequence[Set[bytes] | ShardMove]) -> list[bytes]:
         """Applies the writes, and returns the keys of the records that have changed since they were read."""
         changed = []
-        for move in [each for each in writes if isinstance(each, Move)]:
+        for move in [each for each in writes if isinstance(each, ShardMove)]:
             changed += await self._move(move)
         for batch in batches_of([each for each in writes if isinstance(each, Set)]):
             for write, result in zip(batch, await self._client.batch(batch, timeout=self._timeout), strict=True):
@@ -79,7 +79,7 @@ class AsyncPageMigration:
                     raise result
         return changed
 
-    async def _move(self, move: Move) -> list[bytes]:
+    async def _move(self, move: ShardMove) -> list[bytes]:
         """Moves a record to its shard. Returns its key if the record has changed since it was read."""
         key = move.record.key
         transaction = self._client.transact().when(*move.comparisons()).then(*move.operations())

@@ -9,7 +9,7 @@ from ..._internal.arguments import (
     Duration,
 )
 from ..._internal.indexes.index_values import decode_index_value
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
@@ -88,7 +88,7 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
 def warn_of_moving_records(sender: AsyncSender) -> None:
     """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
-        warn_program(MOVING_RECORDS)
+        warn_application(MOVING_RECORDS)
 
 
 async def value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:

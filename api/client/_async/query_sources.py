@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from ..._internal.indexes.sort_orders import GAP_CAUSES
-from ..._internal.program_warnings import warn_after_write, warn_program
+from ..._internal.program_warnings import warn_after_write, warn_application
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import (
     Criteria,
@@ -108,7 +108,7 @@ class AsyncQuerySource(ABC):
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not await self._can_be_read():
                 raise
-        warn_program(COUNT_SCANS)
+        warn_application(COUNT_SCANS)
         return await self._count_by_scan()
 
     async def _can_be_read(self) -> bool:

@@ -9,7 +9,7 @@ from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_
 from ..._internal.documents.json_values import encode_json
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from .._core import wire
 from .._core.call_rules import check_prefix, warn_of_doubled_view_prefix
@@ -201,7 +201,7 @@ class AsyncView(Generic[Decoded]):
 
     def _encode(self, value: Decoded) -> bytes:
         if type(value) is Record:
-            warn_program("the value is a whole Record, which is stored with its key and version: pass its `value`")
+            warn_application("the value is a whole Record, which is stored with its key and version: pass its `value`")
         return self.codec.encode(value)
 
     async def _before_write(self) -> None:

@@ -29,7 +29,7 @@ from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.wire.hash_tags import tag_of
 from ...errors import (
     ConditionNotMet,
@@ -292,7 +292,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             if on_progress is not None:
                 on_progress(progress)
         if progress.failed and not dry_run:
-            warn_program(f"{progress.failed} of the records were not migrated: {progress.problems[0].message}")
+            warn_application(f"{progress.failed} of the records were not migrated: {progress.problems[0].message}")
         return progress
 
     def key(self, key: AnyKey) -> bytes:
@@ -1080,7 +1080,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         """Makes `wanted` recheck computed fields on the objects, because an index has their stored values (P21)."""
         model: type = self.model
         if not indexes_with_computed(model).isdisjoint((name, *(options.get("where") or ()))):
-            wanted.require_of_outdated(self._selected_entries(name, options, query).stand_for)
+            wanted.require_of_outdated(self._selected_entries(name, options, query).has_entries_of)
 
     def _checked_query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions

@@ -16,7 +16,7 @@ from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -110,7 +110,7 @@ def pages_with_warning(results: Results[Any]) -> Iterator[list[Record]]:
     """Yields the pages of a query that replaces a walk. Warns if there are several, as a record may then be missed."""
     for page in pages_of(results):
         if results.next_page_token is not None:
-            warn_program(MOVING_RECORDS)
+            warn_application(MOVING_RECORDS)
         yield page
 
 
@@ -229,7 +229,7 @@ def aggregate_in_nodes(
         return None
     is_in_doubt = doubtful and count(doubtful)
     if doubtful and not is_in_doubt:
-        warn_program(PASSING_SPELLINGS)
+        warn_application(PASSING_SPELLINGS)
     return None if is_in_doubt else result
 
 
@@ -284,7 +284,7 @@ def _walked_page(client: "Client", request: GetByIndexRequest, timeout: Duration
             raise
         response = GetByIndexResponse()
     if not response.HasField("walked"):
-        warn_program(MOVING_RECORDS)
+        warn_application(MOVING_RECORDS)
         return None
     return response
 

@@ -17,7 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..._internal.arguments import Duration, to_ttl_ms
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import AccessDenied, ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
@@ -465,7 +465,7 @@ def run_planned(
         try:
             if probe is not None and chosen in earlier:
                 probe(chosen)
-                warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
+                warn_application(f"{COMPARED_AS_STORED} {selection.advice()}")
             result = call(chosen)
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
@@ -481,7 +481,7 @@ def run_planned(
             chosen = others[0]
         else:
             if probe is None and chosen in earlier:
-                warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
+                warn_application(f"{COMPARED_AS_STORED} {selection.advice()}")
             return result
 
 

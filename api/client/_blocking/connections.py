@@ -44,7 +44,7 @@ from .._core.calls import (
 from .._core.config import ClientConfig
 from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
-from .._core.window import LIMITS_BY_LANE, Traffic
+from .._core.window import LIMITS_BY_LANE, ClientWindows
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
@@ -119,7 +119,7 @@ class BlockingConnections:
         self._direct = DirectPool(config=self._config, routing=self._routing, tls=tls)
         self._watches = WatchMultiplexer()
         self._watchdog = Watchdog(host=ref(self), routing=self._routing, now=now_s)
-        self._traffic = Traffic(now_s)
+        self._traffic = ClientWindows(now_s)
         self._background: BlockingRepeater | None = None
         self._stream_thread: int | None = None
         self._stream: Any = None
@@ -142,7 +142,7 @@ class BlockingConnections:
         return self._watches
 
     @property
-    def traffic(self) -> Traffic:
+    def traffic(self) -> ClientWindows:
         """The windows and coalescing state of this process. A fork resets them, because the calls' threads are gone."""
         if self._pid != os.getpid():
             self._notice_fork()
@@ -435,7 +435,7 @@ def may_wait_for_calls(running: Callable[..., object]) -> bool:
     return not is_nested and not sys.is_finalizing()
 
 
-def pause_before_refusal(traffic: Traffic, left_s: float) -> None:
+def pause_before_refusal(traffic: ClientWindows, left_s: float) -> None:
     """Lets refused threads leave one by one, and more slowly the longer each waits for the interpreter.
 
     Those of a pool make their next calls at once. Hundreds of them would keep it from the threads with an answer.

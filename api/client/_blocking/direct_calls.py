@@ -15,7 +15,7 @@ from .._core.config import ClientConfig
 from .._core.liveness import PING_SHARE, is_silent, standstill_s
 from .._transport.channels import now_s
 from .._transport.direct_pool import DirectPool
-from .._transport.direct_socket import DirectSocket, connection_lost, is_of_the_connection, no_answer, not_accepted
+from .._transport.direct_socket import DirectSocket, connection_lost, is_connection_error, no_answer, not_accepted
 from .watchdog import Watchdog
 
 SIGNAL_DELAY_S_MAX = 0.5
@@ -44,7 +44,7 @@ class RequestInFlight(Struct, kw_only=True, eq=False):
         try:
             event, is_reusable = self._receive(taken)
         except (OSError, InvalidFrame) as error:
-            if not is_of_the_connection(error):
+            if not is_connection_error(error):
                 raise
             self.pool.record_failure(self.send.address, taken)
             return connection_lost(error)
@@ -118,7 +118,7 @@ def send_directly(
             taken.wait_writable(min(left_s, SIGNAL_DELAY_S_MAX))
             unsent = taken.write(unsent)
     except OSError as error:
-        if not is_of_the_connection(error):
+        if not is_connection_error(error):
             raise
         pool.record_failure(send.address, taken)
         return not_accepted(error)  # a node processes no part of a frame

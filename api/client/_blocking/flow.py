@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 from ...errors import TRANSIENT_ERRORS, Overloaded, Reason, RingholdError, error_for
 from .._core.calls import ATTEMPT_S_MIN, Call, Result
-from .._core.window import INTERVAL_S, Place, Traffic, Window
+from .._core.window import INTERVAL_S, ClientWindows, Place, Window
 from .connections import BlockingSignal, may_wait_for_calls, pause_before_refusal
 
 if TYPE_CHECKING:
@@ -23,60 +23,62 @@ if TYPE_CHECKING:
     from .run import Run
 
 
-def run_in_flow(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
+def run_in_flow(traffic: ClientWindows, call: Call[Result], run: "Run") -> Result:
     """Runs a call that has a `lane`. Raises Overloaded if the call is not sent, and otherwise what `run` raises."""
     page = cast("PageCall[Result]", call)
-    if call.may_be_coalesced and (member := page.as_member(traffic.shapes)) is not None:
-        shape = traffic.shapes.get(member.shape)
-        if shape is not None and not shape.owes and (not shape.is_busy or may_wait_for_calls(run_in_flow)):
-            return _run_in_party(traffic, page, run, shape, member)
+    if call.may_be_coalesced and (lookup := page.as_coalesced_lookup(traffic.shapes)) is not None:
+        shape = traffic.shapes.get(lookup.shape)
+        if shape is not None and not shape.suspended_for and (not shape.is_busy or may_wait_for_calls(run_in_flow)):
+            return _run_in_group(traffic, page, run, shape, lookup)
     return _run_in_window(traffic, call, run)
 
 
-def _run_in_party(
-    traffic: Traffic, call: "PageCall[Result]", run: "Run", shape: "CoalescingState", member: "CoalescedLookup"
+def _run_in_group(
+    traffic: ClientWindows, call: "PageCall[Result]", run: "Run", shape: "CoalescingState", lookup: "CoalescedLookup"
 ) -> Result:
     signal, began_at = BlockingSignal(), traffic.now()
-    member.wake = signal.set
-    if shape.try_join(member, call.timeout_s):
+    lookup.wake = signal.set
+    if shape.try_add(lookup, call.timeout_s):
         signal.sleep(shape.patience_s(call.timeout_s))
     else:
-        is_busy, party = shape.is_busy, shape.new_party(member, call.timeout_s)
+        is_busy, group = shape.is_busy, shape.new_group(lookup, call.timeout_s)
         try:
             if is_busy:
                 time.sleep(0)  # the members of the last party have just been woken too
-                if party.should_collect:
-                    signal.sleep(party.collecting_s())
+                if group.should_collect:
+                    signal.sleep(group.collecting_s())
                 call.spend((collected_at := traffic.now()) - began_at)
                 began_at = collected_at
-            if len(members := party.close()) == 1:
+            if len(lookups := group.close()) == 1:
                 return _run_in_window(traffic, call, run)
             try:
-                _run_in_window(traffic, call.for_party(party, members), run)
+                _run_in_window(traffic, call.for_group(group, lookups), run)
             except RingholdError as error:
-                party.fail(error)
+                group.fail(error)
                 if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
                     raise
         finally:
-            party.end()
+            group.end()
     call.spend(traffic.now() - began_at)
-    return _result_after_party(traffic, call, run, member)
+    return _result_after_group(traffic, call, run, lookup)
 
 
-def _result_after_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", member: "CoalescedLookup") -> Result:
-    if member.refusal is not None:
-        raise member.refusal
-    if member.answer is None:
+def _result_after_group(
+    traffic: ClientWindows, call: "PageCall[Result]", run: "Run", lookup: "CoalescedLookup"
+) -> Result:
+    if lookup.refusal is not None:
+        raise lookup.refusal
+    if lookup.answer is None:
         try:
             return _run_in_window(traffic, call, run)
         except TRANSIENT_ERRORS:
-            if member.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+            if lookup.answer is None:  # else the rest of its time was enough for the party, but not to ask again
                 raise
-    return call.result_of(*member.answer)
+    return call.result_of(*lookup.answer)
 
 
-def _run_in_window(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
-    window, place, now = traffic.window(call.lane, call.company), Place(call.timeout_s), traffic.now()
+def _run_in_window(traffic: ClientWindows, call: Call[Result], run: "Run") -> Result:
+    window, place, now = traffic.window(call.lane, call.window_key), Place(call.timeout_s), traffic.now()
     try:
         if not window.try_begin(place, now) and may_wait_for_calls(run_in_flow):
             _wait_for_place(traffic, window, place, call.client_failures)
@@ -90,7 +92,7 @@ def _run_in_window(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
         window.leave(place, traffic.now())
 
 
-def _wait_for_place(traffic: Traffic, window: Window, place: Place, failures: int) -> None:
+def _wait_for_place(traffic: ClientWindows, window: Window, place: Place, failures: int) -> None:
     signal = BlockingSignal()
     queued_at = now = traffic.now()
     place.wake = signal.set

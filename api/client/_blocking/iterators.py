@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from .._core.pages import Pages
 from ..results import (
     Found,
@@ -75,7 +75,7 @@ class Results(Iterator[Item]):
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
         if self._pages.is_unread_page:
-            warn_program("next_page_token was read before the results, so it repeats this page: iterate first")
+            warn_application("next_page_token was read before the results, so it repeats this page: iterate first")
         return self._next_token()
 
     def _next_token(self) -> str | None:

@@ -10,7 +10,7 @@ from ..._internal.arguments import (
     Duration,
 )
 from ..._internal.indexes.index_values import decode_index_value
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,
@@ -89,7 +89,7 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
 def warn_of_moving_records(sender: Sender) -> None:
     """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
-        warn_program(MOVING_RECORDS)
+        warn_application(MOVING_RECORDS)
 
 
 def value_counts(pages: Iterator[Any]) -> list[ValueCount]:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from ..._internal.indexes.sort_orders import GAP_CAUSES
-from ..._internal.program_warnings import warn_after_write, warn_program
+from ..._internal.program_warnings import warn_after_write, warn_application
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import (
     Criteria,
@@ -109,7 +109,7 @@ class QuerySource(ABC):
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not self._can_be_read():
                 raise
-        warn_program(COUNT_SCANS)
+        warn_application(COUNT_SCANS)
         return self._count_by_scan()
 
     def _can_be_read(self) -> bool:

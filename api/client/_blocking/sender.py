@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from ..._internal.arguments import Duration
-from ..._internal.redirects import Target
+from ..._internal.redirects import RedirectTarget
 from ...errors import RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
@@ -62,7 +62,7 @@ class Sender:
         self.check_history = CheckHistory()
         self._is_closed = False
         self._is_suspended = False
-        self._target: Target | None = None
+        self._target: RedirectTarget | None = None
         self._original: Sender | None = None
         self._tracer = find_tracer()
         self._turn_queue: dict[Turn, None] = {}
@@ -99,7 +99,7 @@ class Sender:
             if self.lease is not None:
                 self.lease.release()
 
-    def redirected(self, target: Target | None) -> "Sender":
+    def redirected(self, target: RedirectTarget | None) -> "Sender":
         """Returns the sender for a test cluster, or for None the original, which refuses calls in the meantime."""
         if self._is_closed or target == self._target:
             return self

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from ..._internal.arguments import Duration, check_int
 from ..._internal.documents.json_forms import token_text
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest, QueryResponse
@@ -150,7 +150,7 @@ def records_and_token(sender: Sender, query: QueryRequest, limit: int | None) ->
     request.limit = limit_to_send(limit)
     page = sender.run(sender.core.guarded_query(request, None))
     for message in page.warnings:
-        warn_program(message)
+        warn_application(message)
     return [found_record(each, False, None) for each in page.records], token_text(page.read_token)
 
 

@@ -381,7 +381,7 @@ def validate_reads(client: Reader, reads: ReadSet, timeout: Duration | None) -> 
     Otherwise it returns a snapshot for the next run, which may be empty. See "Read-only transactions" in
     docs/internals/transactions.md.
     """
-    if reads.is_of_one_instant:
+    if reads.is_consistent:
         return None
     # If all keys need a transaction anyway, an atomic read validates them and also provides the next snapshot.
     is_checked_first = reads.can_be_reread or reads.has_queries

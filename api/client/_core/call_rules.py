@@ -9,7 +9,7 @@ from typing import Any
 
 from ..._internal.arguments import NoDefault, Text, to_bytes
 from ..._internal.indexes.index_fields import IndexField
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import format_key
 from ..operations import AnyOf, Between, Patch
 
@@ -65,22 +65,22 @@ def check_prefix(prefix: Text | None) -> None:
     """Warns of a prefix that ends in a wildcard or is doubled. Called if it selects no record, or none yet."""
     text = to_bytes("prefix", prefix or b"")
     if _WILDCARD.search(text):
-        warn_program(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
+        warn_application(f"{format_key(text)} is taken literally, not as a pattern: use prefix= without the wildcard")
     elif _REPEATED_PREFIX.fullmatch(text):
-        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(text)))
+        warn_application(_REPEATED_PREFIX_TEXT.format(format_key(text)))
 
 
 def check_watch(key: bytes, prefix: bytes) -> None:
     """Warns of a likely mistake in the key or prefix of a watch, which would otherwise just stay silent."""
     check_prefix(key or prefix)
     if key.endswith(b"/"):
-        warn_program(f"the watch is for the single key {format_key(key)}: for the keys under it, use prefix=")
+        warn_application(f"the watch is for the single key {format_key(key)}: for the keys under it, use prefix=")
 
 
 def warn_of_doubled_view_prefix(doubled: bytes) -> None:
     """Warns of a doubled prefix such as "de/de/", which `check_prefix` accepts because it doesn't know the view."""
     if doubled.endswith((b"/", b":")) and not _REPEATED_PREFIX.fullmatch(doubled):
-        warn_program(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
+        warn_application(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
 
 
 def check_update_operators(merge: Mapping[Any, object]) -> None:
@@ -88,7 +88,7 @@ def check_update_operators(merge: Mapping[Any, object]) -> None:
     names = [name for name in _UPDATE_OPERATORS if isinstance(merge.get(name), dict)]
     names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
     if names:
-        warn_program(
+        warn_application(
             f"the patch stores {names[0]!r} as a field, because a merge patch has no operators: "
             "pass the new fields themselves, None to remove one, or add=, append= and remove="
         )
@@ -97,6 +97,6 @@ def check_update_operators(merge: Mapping[Any, object]) -> None:
 def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
     """Warns of index fields in a dict or a set. It can't refuse them: applications redeclare indexes at each start."""
     if isinstance(fields, Mapping) and -1 in fields.values():
-        warn_program('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
+        warn_application('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
     if isinstance(fields, set | frozenset) and len(texts) > 1:
-        warn_program("a set of index fields has a different order in each process: pass a list")
+        warn_application("a set of index fields has a different order in each process: pass a list")

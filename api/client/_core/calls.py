@@ -273,7 +273,7 @@ class Call(ABC, Generic[Result]):
         return self._context.retry_budget.failures
 
     @property
-    def company(self) -> str:
+    def window_key(self) -> str:
         """Selects the window within the lane. It is the leader's address, so a slow leader delays only its calls."""
         partition = self._partition()
         return "" if partition is None else self._context.routing.leader_of(partition) or ""

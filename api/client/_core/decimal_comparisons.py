@@ -8,7 +8,7 @@ import json
 from typing import Any
 
 from ....ring.feature_levels import FILTERS_LEVEL
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import Effect, MutationCall, Result
@@ -41,7 +41,7 @@ class DecimalTransactionCall(MutationCall[Result]):
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         finish = super()._handle_response(response, now)
         if self._sends_plain_numbers and not response.succeeded:
-            warn_program(
+            warn_application(
                 f"below feature level {FILTERS_LEVEL}, CompareField with a Decimal never holds for a field that is "
                 f"stored as text, as codecs and models store a Decimal: {HOW_TO_UPGRADE}"
             )

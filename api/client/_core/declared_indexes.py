@@ -18,7 +18,7 @@ from ..._internal.indexes.index_definitions import (
     with_resolved_zone,
 )
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -303,7 +303,7 @@ def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
 
 def warn_of_other_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
     if has_other_zones(index, wanted):
-        warn_program(
+        warn_application(
             f"index {index.name!r} has other transitions of its zone than this machine's database, so it can be wrong "
             f"for times at which they differ. On a machine with the newer database, {remedy}"
         )

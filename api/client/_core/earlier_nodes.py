@@ -224,9 +224,11 @@ def _warn_of_escaped_dots(request: Message) -> None:
     if isinstance(request, kv_pb2.TransactRequest):
         paths += [each.relation.field for each in request.when]
     if any(map(has_escaped_dot, paths)):
-        from ..._internal.program_warnings import warn_program
+        from ..._internal.program_warnings import warn_application
 
-        warn_program(f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}")
+        warn_application(
+            f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}"
+        )
 
 
 def edits_of(request: Message) -> list[kv_pb2.Edits]:
@@ -251,10 +253,10 @@ def fall_back_to_pcre(request: Message) -> None:
     if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
         return
     from ..._internal.filters.python_patterns import MISJUDGED_MARKER
-    from ..._internal.program_warnings import warn_program
+    from ..._internal.program_warnings import warn_application
 
     if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
-        warn_program(
+        warn_application(
             f"below feature level {PYTHON_PATTERNS_LEVEL}, this compiled pattern is read as PCRE and may select other "
             rf"records than `re` does (\w, \d, \s and \b are ASCII-only): {HOW_TO_UPGRADE}; "
             "or pass the pattern as a string in $regex to accept that"

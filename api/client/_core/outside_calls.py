@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import to_bytes
 from ..._internal.keys import prefix_end
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.wire.transactions import written_and_read_keys
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest
@@ -144,7 +144,7 @@ def enclosing_runs() -> Iterator[FunctionRun]:
 def warn_if_own_client(routing: "Routing", message: str) -> None:
     """Warns if the call uses the client of an enclosing transaction. A second client signals that it is intended."""
     if any(run.routing is routing for run in enclosing_runs()):
-        warn_program(message)
+        warn_application(message)
 
 
 def note_query(routing: "Routing") -> None:

@@ -24,11 +24,11 @@ from ..._internal.values.comparisons import Operand, Operator
 from ..._internal.values.paths import Path, names_of
 from ..._internal.wire import page_token
 from ..._internal.wire.claims import first_whole_values, key_of_claim
-from ..._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, member_of
+from ..._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
 from ..._internal.wire.coalescing import CoalescingState, LookupGroup, observe
 from ..._internal.wire.hash_tags import tag_of, tagged_key
 from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
-from ..._internal.wire.positions import Cursor, choice_in, edge_after, is_descending, token_of
+from ..._internal.wire.positions import QueryCursor, choice_in, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, InvalidRequest, Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -135,23 +135,23 @@ class PageCall(ReadCall[Result]):
         self.may_be_coalesced = context.config.coalesce
 
     @property
-    def company(self) -> str:
+    def window_key(self) -> str:
         """Selects the window, so that cheap pages don't wait behind expensive ones. Counts wait with aggregates."""
         if self._is_small:
             return "small equalities"
         return "" if self._query.count_only else "pages"
 
-    def as_member(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
+    def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """The query as a lookup to coalesce, or None if it is no equality. If sent alone, it updates `shapes`."""
-        if (member := member_of(self._query, self._timeout_s)) is not None:
-            self._accept = self._parse = partial(_observe_and_accept, partial(observe, shapes, member), self._accept)
-            self._is_small = (shape := shapes.get(member.shape)) is not None and not shape.owes
-        return member
+        if (lookup := lookup_of(self._query, self._timeout_s)) is not None:
+            self._accept = self._parse = partial(_observe_and_accept, partial(observe, shapes, lookup), self._accept)
+            self._is_small = (shape := shapes.get(lookup.shape)) is not None and not shape.suspended_for
+        return lookup
 
-    def for_party(self, party: LookupGroup, members: Sequence[CoalescedLookup]) -> Call[None]:
+    def for_group(self, group: LookupGroup, lookups: Sequence[CoalescedLookup]) -> Call[None]:
         """Creates the call that looks up all members at once. Like any page, it asks the leaders or a gateway."""
-        request = coalesced_request(members, NODE_LIMITS.page_items_max)
-        accept = partial(_observe_and_accept, party.accept, lambda *_: None)
+        request = coalesced_request(lookups, NODE_LIMITS.page_items_max)
+        accept = partial(_observe_and_accept, group.accept, lambda *_: None)
         call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
         call._is_small = True
         return call if self._proximity is None else call.at_nearest_replica()
@@ -332,7 +332,7 @@ def _merge_query_results(
         if not choice:  # the edge of a scan is a key
             edge = edge.removeprefix(VALUE_END)
     if edge:
-        response.next_page_token = token_of(Cursor(choice, edge), first.query_checksum)
+        response.next_page_token = token_of(QueryCursor(choice, edge), first.query_checksum)
     return response, matches
 
 

@@ -219,7 +219,7 @@ class ReadSet:
                 self.before_commit[before_commit] = None
 
     @property
-    def is_of_one_instant(self) -> bool:
+    def is_consistent(self) -> bool:
         """Whether it is known without a check that all records that were read have existed together."""
         return not self._queries and (len(self.read) < 2 or self.read.keys() <= self._snapshot.keys())
 

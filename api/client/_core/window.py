@@ -71,7 +71,7 @@ class Place:
 
 
 class Window:
-    """The running and waiting calls of one lane and `Call.company`. Each place must `leave` in the end."""
+    """The running and waiting calls of one lane and `Call.window_key`. Each place must `leave` in the end."""
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.limit = float(initial)
@@ -241,7 +241,7 @@ class Window:
             return None
 
 
-class Traffic:
+class ClientWindows:
     """The windows of the calls that can wake each other: those of one event loop, or of the threads of one process."""
 
     def __init__(self, now: Callable[[], float]) -> None:
@@ -252,6 +252,6 @@ class Traffic:
         """The coalescing state of equality lookups, by their shape."""
         self._windows: dict[tuple[str, str], Window] = {}
 
-    def window(self, lane: str, company: str) -> Window:
-        name = lane, company
+    def window(self, lane: str, window_key: str) -> Window:
+        name = lane, window_key
         return self._windows.get(name) or self._windows.setdefault(name, Window(*LIMITS_BY_LANE[lane]))

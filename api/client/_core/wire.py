@@ -30,7 +30,7 @@ from ..._internal.indexes.index_values import (
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.keys import key_after
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.wire.changes import (
     check_added_nodes,
     check_change,
@@ -248,7 +248,9 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
             raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
         if isinstance(paths, Mapping) and any(each == 0 and name != "_id" for name, each in paths.items()):
-            warn_program("fields cannot exclude a field, so those marked with 0 are returned: list the ones you need")
+            warn_application(
+                "fields cannot exclude a field, so those marked with 0 are returned: list the ones you need"
+            )
         query.fields.extend([check_str("a path in fields", path) for path in paths])
         if not query.fields:
             raise InvalidRequest(Reason.QUERY_INVALID, "fields is empty: with_records=False returns only the keys")

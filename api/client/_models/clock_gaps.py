@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 
 DAYS_CACHED_MAX = 4_096
 
@@ -26,7 +26,7 @@ _ASSUMED = "assumed"
 """The name of an offset that the application has not given."""
 
 
-class Gap(NamedTuple):
+class ClockGap(NamedTuple):
     """The wall-clock times start <= time < end that a zone skips."""
 
     start: datetime
@@ -36,9 +36,9 @@ class Gap(NamedTuple):
         return self.start <= naive < self.end
 
     @property
-    def doubled(self) -> "Gap":
+    def doubled(self) -> "ClockGap":
         """The gap plus the equally long interval after it, to which the nodes shift the skipped times."""
-        return Gap(self.start, self.end + (self.end - self.start))
+        return ClockGap(self.start, self.end + (self.end - self.start))
 
     def stored_texts(self) -> list[dict[str, Any]]:
         """Filter operators of which one matches each stored naive time in this interval."""
@@ -51,7 +51,7 @@ def has_gaps(zone: TimeZone | None) -> bool:
     return zone is not None and bool(zone.changes or zone.history)
 
 
-def gap_at(zone: TimeZone | None, shown: date | None) -> Gap | None:
+def gap_at(zone: TimeZone | None, shown: date | None) -> ClockGap | None:
     """The gap that can make the nodes compare a stored time wrongly with this wall-clock time or day, if any.
 
     >>> berlin = TimeZone.parse("CET-1CEST,M3.5.0,M10.5.0/3")
@@ -67,7 +67,7 @@ def gap_at(zone: TimeZone | None, shown: date | None) -> Gap | None:
 
 
 @lru_cache(DAYS_CACHED_MAX)
-def _gap_near(zone: TimeZone, day: int) -> Gap | None:
+def _gap_near(zone: TimeZone, day: int) -> ClockGap | None:
     midnight = datetime.fromordinal(day).replace(tzinfo=UTC)
     if not MINYEAR < midnight.year < MAXYEAR:
         return None
@@ -77,7 +77,7 @@ def _gap_near(zone: TimeZone, day: int) -> Gap | None:
         return None
     seconds = bisect_left(range(2 * _NEAR // _SECOND), after, key=lambda it: zone.offset_at(first + it * _SECOND))
     change = (first + seconds * _SECOND).replace(tzinfo=None)
-    return Gap(change + before, change + after)
+    return ClockGap(change + before, change + after)
 
 
 def in_zone(given: str | datetime, zone: TimeZone) -> datetime:
@@ -103,14 +103,14 @@ def has_nanoseconds(value: object) -> bool:
 
 
 def warn_of_bound(label: str) -> None:
-    warn_program(
+    warn_application(
         f"an index can misplace {label} against a time in or just after an hour that the clocks skip, or with "
         "nanoseconds: give a time with an offset and whole microseconds, or use the filter of a scan"
     )
 
 
 def warn_of_skipped(label: str) -> None:
-    warn_program(
+    warn_application(
         f"this result can depend on a {label} that the clocks skip, which the nodes interpret as a later time: "
         "check() lists such records, and a time that is stored with its offset is always correct"
     )

@@ -15,7 +15,7 @@ from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from ..results import Record
@@ -164,7 +164,7 @@ class MissedRecords:
 
     def warn(self) -> None:
         for name, count in self._counts.items():
-            warn_program(
+            warn_application(
                 f"queries miss {count} of {self._examined} records that were examined; check() lists all. "
                 f"For example, {self._examples[name]}"
             )
@@ -198,9 +198,9 @@ class SelectedEntries:
             if is_in_doubt(wanted.doubts, present.value):
                 raise
             return not self._places or found.value == present.value
-        return not self._places or self.stand_for(found.value, value)
+        return not self._places or self.has_entries_of(found.value, value)
 
-    def stand_for(self, found: bytes, value: Any) -> bool:
+    def has_entries_of(self, found: bytes, value: Any) -> bool:
         """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
         written = written_json(value)
         for definition, place, field, described in self._places:

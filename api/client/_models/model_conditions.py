@@ -48,7 +48,7 @@ from ..._internal.filters.pattern_syntax import BadPattern, parse_program
 from ..._internal.filters.patterns import Pattern, parse_pattern
 from ..._internal.filters.python_patterns import (
     MISJUDGED_TEXT,
-    Difference,
+    DialectDifference,
     difference_from_pcre,
     is_compiled,
     pattern_with_dialect,
@@ -116,7 +116,7 @@ def tests_the_element(given: Mapping[str, Any]) -> bool:
     return any(str(each).startswith("$") and each not in LOGICAL for each in given)
 
 
-class Outline:
+class OperandPlaceholders:
     """Replaces each operand of a filter by its position in `operands`, so that the JSON parser accepts any objects."""
 
     def __init__(self) -> None:
@@ -173,7 +173,7 @@ class ObjectTests:
 
     def __init__(self, model: type) -> None:
         self._model = model
-        self._placeholders = Outline()
+        self._placeholders = OperandPlaceholders()
         self.uses: list[tuple[FieldDescriptor, Any]] = []
         self._further_doubts: list[list[Written] | None] = []
         self.has_python_pattern = False
@@ -488,8 +488,8 @@ class PythonPattern(dict[str, str]):
         try:
             self._linear = parse_pattern(marked["pattern"], marked["options"])
         except BadPattern:  # it may still be valid as PCRE, and then only `re` can test it
-            self.difference = Difference.ANY_TEXT
-        if self.difference is Difference.UNUSUAL_TEXTS:
+            self.difference = DialectDifference.ANY_TEXT
+        if self.difference is DialectDifference.UNUSUAL_TEXTS:
             self.update(marked)
 
     def is_found_in(self, text: str) -> bool:
@@ -547,8 +547,8 @@ class FieldPattern:
 
     def doubts(self) -> list[Written] | None:
         """Like `FieldDescriptor.doubts`, for the records in which the nodes may find something else than Python."""
-        if self._python is None or self._python.difference is Difference.NONE:
+        if self._python is None or self._python.difference is DialectDifference.NONE:
             return []
-        if self._python.difference is Difference.ANY_TEXT:
+        if self._python.difference is DialectDifference.ANY_TEXT:
             return None
         return self._field.with_value({"$regex": MISJUDGED_TEXT})

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from .model_computed import declared_computed, stored_computed
 from .model_constraints import ignored_constraints
 from .model_descriptors import NotStored
@@ -32,7 +32,7 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
         )
     with suppress(NameError):  # a model may refer to a class that is defined later
         if ignored := ignored_constraints(model):
-            warn_program(f"Ringhold ignores these declarations of {model.__name__}: {'; '.join(map(str, ignored))}")
+            warn_application(f"Ringhold ignores these declarations of {model.__name__}: {'; '.join(map(str, ignored))}")
     return indexes
 
 
@@ -46,6 +46,6 @@ def filter_texts(model: type, index: Index) -> tuple[str, str]:
     except NotStored as error:
         if earlier is None:
             raise
-        warn_program(f"the filter of index {index.name!r} tests what is stored, and not the objects: {error}")
+        warn_application(f"the filter of index {index.name!r} tests what is stored, and not the objects: {error}")
         text = earlier
     return text, earlier or text

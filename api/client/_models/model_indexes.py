@@ -25,7 +25,7 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
@@ -397,7 +397,9 @@ class ModelIndex:
             elif found.prefix == wanted.prefix + b"{":
                 remedy = "It belongs to a collection with a shard key: give this collection the same shard_key"
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
-        warn_program(f"{problem}. {effect}. When no client of version 0.2.0 or with another model is left, {REBUILD}")
+        warn_application(
+            f"{problem}. {effect}. When no client of version 0.2.0 or with another model is left, {REBUILD}"
+        )
 
     def check_for_deleting(self, found: DeclaredIndex) -> None:
         """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""

@@ -10,7 +10,7 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.arguments import Text, python_scalar, to_bytes, wrong_type
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey
 from .models import ModelMismatch
@@ -54,7 +54,7 @@ def bound_text(name: str, bound: AnyKey) -> Text:
 
 
 def warn_of_text_order() -> None:
-    warn_program(f'int {TEXT_ORDER}. {BY_FIELD}. If any order will do, call scan(prefix="")')
+    warn_application(f'int {TEXT_ORDER}. {BY_FIELD}. If any order will do, call scan(prefix="")')
 
 
 class KeyType:

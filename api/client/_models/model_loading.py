@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (
@@ -109,7 +109,7 @@ def warn_if_outdated(model: type, stored: bytes) -> bool:
             return False
     outdated = outdated_computed(model, stored, value)
     for each in outdated:
-        warn_program(
+        warn_application(
             f"a record lacks the current value of the computed field {model.__name__}.{each.path}, so queries by its "
             "index miss or misplace such records: check() lists them, and migrate() fixes them"
         )

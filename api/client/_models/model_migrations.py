@@ -68,7 +68,7 @@ def encoded_with_digits(value: object) -> Any:
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class ShardMove:
     """A transaction that moves a `record` to the key `target`, with a new `value`."""
 
     record: Record
@@ -102,11 +102,11 @@ class Migration:
         self._keys = keys
         self._moves = moves
 
-    def write_for(self, record: Record) -> Set[bytes] | Move | None:
+    def write_for(self, record: Record) -> Set[bytes] | ShardMove | None:
         """The write that migrates a record, or None if it needs none. Raises ModelMismatch or the function's error."""
         value = self._migrated(record)
         if (target := self._target(record, value)) != record.key:
-            return Move(record, target, value)
+            return ShardMove(record, target, value)
         if parsed(value) == parsed(record.value):
             self._keys.loaded(record.key, value)  # so that a record outside of its shard is reported
             return None

@@ -35,7 +35,7 @@ SEQUENCES = (list, tuple, deque)
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class ObjectDifference:
     """A difference between two objects: at `path`, the intended one has `meant` and the actual one `found`."""
 
     path: Path
@@ -96,7 +96,7 @@ def fields_of(value: Any) -> dict[str, Any]:
     return (getattr(value, "__pydantic_extra__", None) or {}) | fields
 
 
-def differences(meant: Any, found: Any, path: Path = ()) -> Iterator[Difference]:
+def differences(meant: Any, found: Any, path: Path = ()) -> Iterator[ObjectDifference]:
     """The innermost places in which two objects differ. It does not ask a model's `==`, which may skip fields.
 
     >>> [each.path for each in differences({"a": [1, float("nan")], "b": (1,)}, {"a": [2, float("nan")], "b": [1]})]
@@ -105,10 +105,10 @@ def differences(meant: Any, found: Any, path: Path = ()) -> Iterator[Difference]
     left, right = members(meant), members(found)
     if left is None or right is None:
         if not is_same_value(meant, found):
-            yield Difference(path, meant, found)
+            yield ObjectDifference(path, meant, found)
         return
     if shape_of(meant) is not shape_of(found) or left.keys() != right.keys():
-        yield (difference := Difference(path, meant, found))
+        yield (difference := ObjectDifference(path, meant, found))
         if not difference.is_only_the_class:
             return
     for name, member in left.items():

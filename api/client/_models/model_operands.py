@@ -22,7 +22,7 @@ from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_f
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
@@ -111,7 +111,7 @@ def warn_of_entries(field: FieldDescriptor, values: Iterable[Any]) -> None:
         return
     with suppress(ModelMismatch):  # no filter takes such a value, so there is no usual form to compare with
         if any(is_form_unknown(field, each) or not _is_written_as_usual(field, each) for each in values):
-            warn_program(
+            warn_application(
                 f"the index has {field.label} as its serializer writes it, so the value of an object may not find it: "
                 "index a field that is stored as it is shown, or give the stored value to the client's own method"
             )
@@ -119,7 +119,7 @@ def warn_of_entries(field: FieldDescriptor, values: Iterable[Any]) -> None:
 
 def warn_of_stored_form(field: FieldDescriptor) -> None:
     remedy = ". A Decimal is in the unit of the object" if field.has_other_unit else ""
-    warn_program(f"{field.label} is compared as its serializer writes it, and not as the object has it{remedy}")
+    warn_application(f"{field.label} is compared as its serializer writes it, and not as the object has it{remedy}")
 
 
 def is_form_unknown(field: FieldDescriptor, meant: Any) -> bool:

@@ -13,7 +13,7 @@ from typing import Any
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.indexes.sort_orders import notation_advice, order_fields
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import OrderBy
 from .model_conditions import comparable, is_nan, path_reader
@@ -60,7 +60,9 @@ class ModelOrder:
             if not options and not field.keeps_order:
                 raise field.error("is not stored in the order of its values, so no index gives it: sort the objects")
             if not options and field.has_unknown_order:
-                warn_program(f"{field.label} is ordered as its serializer writes it, which may not be its own order")
+                warn_application(
+                    f"{field.label} is ordered as its serializer writes it, which may not be its own order"
+                )
             conversion = f":{field.order_conversion}" if field.order_conversion and not options else ""
             self.paths.append(path)
             named = path + CASELESS if options == CASELESS else path
@@ -91,7 +93,7 @@ class ModelOrder:
     def warn_of_texts(self) -> None:
         """Warns that an unconverted index orders strings. `check_next` notices that only among the results read."""
         for field in self._texts:
-            warn_program(
+            warn_application(
                 f"{field.label} is ordered by an index of its strings, which is wrong for different lengths, signs "
                 f"or offsets: index it as {field.stored}:{field.order_conversion}"
             )
@@ -116,7 +118,7 @@ class ModelOrder:
         for field, own, (_, other) in zip(self._checked, shown, last, strict=True):
             are_times = isinstance(own, datetime) and isinstance(other, datetime)
             if are_times and not field.zone and (own.tzinfo is None) != (other.tzinfo is None):
-                warn_program(
+                warn_application(
                     f"{field.label} has times with and without a zone, which Python can't order. The latter are taken "
                     "for UTC unless an index names their zone: give the model an Index with `zone`"
                 )

@@ -21,7 +21,7 @@ from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.wire import CheckedFilter
@@ -32,7 +32,7 @@ from .model_computed import stored_computed
 from .model_conditions import (
     ORDERS,
     ObjectTests,
-    Outline,
+    OperandPlaceholders,
     Test,
     all_hold,
     any_holds,
@@ -412,7 +412,7 @@ def _holds_with_warning(field: FieldDescriptor, as_shown: Test, as_written: Test
 def checked_filter(given: Filter | None) -> Mapping[str, Any]:
     written = {} if given is None else decoded_filter(given)
     with limited_depth():
-        ConditionParser().of_filter(Outline().of_filter(written))
+        ConditionParser().of_filter(OperandPlaceholders().of_filter(written))
     return written
 
 
@@ -427,7 +427,7 @@ def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None
     operators = condition if has_operators(condition) else {}
     if operators.get("$ne", True) is None or any(operators.get(each) is not None for each in ("$eq", *ORDERS)):
         return
-    warn_program(
+    warn_application(
         f"$exists is also false where {fields[0].label} is stored as null, because the objects are equal. Compare "
         "it with None to say so, or select by what is stored with the client's own method"
     )
@@ -440,7 +440,7 @@ def warn_of_case(model: type, path: str, condition: Any) -> None:
         return
     operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
     if any(isinstance(each, str) and each.lower() != each.upper() for each in operands):
-        warn_program(
+        warn_application(
             f"{model.__name__}.{path} has a case-insensitive index, but the filter matches only this spelling. "
             'Write {"$caseless": text} for all spellings, or {"$eq": text} if one is meant'
         )

@@ -11,10 +11,10 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 import msgspec
 
 from ..._internal.arguments import check_str
-from ..._internal.program_warnings import warn_program
+from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason
 from .model_loading import load_model, with_computed
-from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
+from .model_objects import SEQUENCES, ObjectDifference, Path, changed, differences, dotted, fields_of, is_same, members
 from .model_records import LoadedRecord
 from .models import (
     ModelMismatch,
@@ -100,7 +100,9 @@ class ModelWriter:
                 raise unfit(self.model, dotted(each.path), problem)
         return dict.fromkeys(unstable, "the model gives it a new value at each read")
 
-    def _unexplained(self, loaded: Any, found: list[Difference], validated: Collection[Path]) -> list[Difference]:
+    def _unexplained(
+        self, loaded: Any, found: list[ObjectDifference], validated: Collection[Path]
+    ) -> list[ObjectDifference]:
         """The differences that remain if the model converts and validates the application's values in Python."""
         final, given = [], {}
         for each in found:
@@ -111,7 +113,7 @@ class ModelWriter:
                 given[each.path] = each.meant
         return [*final, *differences(changed(loaded, given), loaded)]
 
-    def _reason_or_error(self, loaded: Any, difference: Difference) -> str:
+    def _reason_or_error(self, loaded: Any, difference: ObjectDifference) -> str:
         """Returns why the loss may be intended. Otherwise raises an error, whose message has none of the values."""
         meant, found = type(difference.meant).__name__, type(difference.found).__name__
         reason = declared_loss(loaded, difference)
@@ -128,7 +130,7 @@ class ModelWriter:
                 raise unfit(self.model, dotted(path), f"it would not be read back as it is, because {reason}")
             place = ".".join([self.model.__name__, *(name for owner, name in owners(loaded, path))])
             if self._on_loss == "warn" and place not in self._warned:
-                warn_program(
+                warn_application(
                     f"{place} will not be read back as it is, because {reason}. "
                     'If that is intended, give the collection on_loss="allow"'
                 )
@@ -138,7 +140,7 @@ class ModelWriter:
 EXCLUDED = "it is excluded"
 
 
-def declared_loss(loaded: Any, difference: Difference) -> str | None:
+def declared_loss(loaded: Any, difference: ObjectDifference) -> str | None:
     """The reason in the model's declaration why a value is not kept, if there is one."""
     reason = None
     within = type(loaded) if is_pydantic(type(loaded)) else None
@@ -154,7 +156,7 @@ def declared_loss(loaded: Any, difference: Difference) -> str | None:
     return EXCLUDED if any(each is not None and each.is_excluded for each in fields) else reason
 
 
-def is_only_the_kind_of_array(difference: Difference) -> bool:
+def is_only_the_kind_of_array(difference: ObjectDifference) -> bool:
     """Whether only the sequence type differs, as for a tuple in a field of type `Sequence`."""
     meant, found = difference.meant, difference.found
     return isinstance(meant, SEQUENCES) and isinstance(found, SEQUENCES) and is_same(list(meant), list(found))

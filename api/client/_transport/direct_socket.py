@@ -132,7 +132,7 @@ class DirectSocket:
                 if (frame := self.reader.take()) is None or frame[1] != PONG:
                     return False
         except (OSError, InvalidFrame) as error:
-            if not is_of_the_connection(error):
+            if not is_connection_error(error):
                 raise
             return False
         return True
@@ -220,6 +220,6 @@ def not_accepted(cause: object) -> AttemptFailed:
     )
 
 
-def is_of_the_connection(error: Exception) -> bool:
+def is_connection_error(error: Exception) -> bool:
     """Whether an error comes from the connection, unlike a TimeoutError from a signal handler, which has no errno."""
     return not isinstance(error, OSError) or error.errno is not None or isinstance(error, ConnectionError)

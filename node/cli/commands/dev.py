@@ -102,7 +102,7 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
 
     Raises CommandFailed if it has another number of nodes, or one that a node would reject.
     """
-    from ...datadir.folder import IDENTITY_FILE, DataFolder
+    from ...datadir.folder import IDENTITY_FILE, DataDirectory
     from ...storage.folder_lock import FolderError
 
     if given is None:
@@ -119,7 +119,7 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
         raise UsageError(f"{given} holds a cluster of {count_text(existing, 'node')}: add --nodes {existing}")
     try:  # here, so that the reason is not hidden among the logs of the nodes
         for identity_file in sorted(given.glob(f"node-[1-9]/{IDENTITY_FILE}")):
-            with closing(DataFolder(identity_file.parent)) as node_folder:
+            with closing(DataDirectory(identity_file.parent)) as node_folder:
                 node_folder.identity()
     except FolderError as error:
         raise CommandFailed(str(error)) from error

@@ -172,7 +172,7 @@ def trust_node(
     import asyncio
     import secrets
 
-    from ...quorum_recovery.trust import trust_folder
+    from ...quorum_recovery.trust import trust_directory
     from ..recovering import locked_nodes
 
     if not unsafe:
@@ -181,5 +181,5 @@ def trust_node(
             "the other nodes have the current data, move its 'engine' directory elsewhere. Otherwise add --unsafe"
         )
     with locked_nodes([data_dir]) as [node]:
-        asyncio.run(trust_folder(node, generation, secrets.randbits))
+        asyncio.run(trust_directory(node, generation, secrets.randbits))
     typer.echo(f"The other nodes now accept {node.identity.name}. Start it again.")

@@ -51,12 +51,12 @@ def upgrade(
     from ...storage.engine import EngineFailed
     from ...storage.folder_lock import FolderError
     from ...storage.opening import EngineUnavailable
-    from ...upgrade.folders import UpgradeRefused, locked_folders
-    from ..upgrading import UpgradeDialog, delete_old_files, revert_folders, upgrade_folders
+    from ...upgrade.folders import UpgradeRefused, locked_directories
+    from ..upgrading import UpgradeDialog, delete_old_files, revert_directories, upgrade_directories
 
-    run = revert_folders if revert else delete_old_files if delete_old else upgrade_folders
+    run = revert_directories if revert else delete_old_files if delete_old else upgrade_directories
     try:
-        with locked_folders(directories) as folders:
+        with locked_directories(directories) as folders:
             run(folders, UpgradeDialog(output, dry_run, yes))
     except (UpgradeRefused, FolderError, EngineFailed, EngineUnavailable, Damaged) as error:
         raise CommandFailed(str(error)) from error

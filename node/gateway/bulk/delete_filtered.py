@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
 from ....api._internal.wire.page_token import query_checksum
-from ....api._internal.wire.positions import Cursor, edge_after, position_in, token_of
+from ....api._internal.wire.positions import QueryCursor, edge_after, position_in, token_of
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
 from ....ring.feature_levels import WALKS_LEVEL
@@ -42,13 +42,13 @@ class DeletePage(msgspec.Struct, array_like=True, frozen=True):
 
     pending: PendingKeys
     following: WalkPosition | None
-    cursor: Cursor | None = None
+    cursor: QueryCursor | None = None
 
 
 class NextKeys(NamedTuple):
     keys: list[bytes]
     following: WalkPosition | None
-    cursor: Cursor | None = None
+    cursor: QueryCursor | None = None
 
 
 class FilteredDeletes:
@@ -136,7 +136,7 @@ class FilteredDeletes:
         planned: QueryPlan,
     ) -> NextKeys:
         """Find the next keys to delete. Index order comes first, because a walk scans partitions with many matches."""
-        cursor = Cursor(planned.choice) if before is None else before.cursor
+        cursor = QueryCursor(planned.choice) if before is None else before.cursor
         spec, groups = replace(planned.plan.spec, limits=limits), planned.plan.groups
         is_by_key = spec.source.before_keys is not None
         if cursor is None or cursor.choice != planned.choice or is_by_key or planned.hides_keys:
@@ -150,7 +150,7 @@ class FilteredDeletes:
             return NextKeys(keys, None)
         # If a whole page of entries doesn't match, they stay in the index, and the walk has to scan anyway.
         goes_on = page.more and all(each.examined < limits.examined_max for each in gathered.answers)
-        onward = Cursor(planned.choice, edge_after(page, descending=False)) if goes_on else None
+        onward = QueryCursor(planned.choice, edge_after(page, descending=False)) if goes_on else None
         return NextKeys(keys, WalkPosition(0, len(groups)), onward)
 
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, TypeAlias
 
 from ....api._internal.filters.conditions import Compare, OneOf
-from ....api._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, member_of
+from ....api._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
 from ....api._internal.wire.coalescing import CoalescingState, LookupGroup, observe
 from ....api._internal.wire.merge import matches_in
 from ....api._internal.wire.stored_rows import STORED_FORMAT
@@ -71,65 +71,65 @@ class LookupCoalescer:
 
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
         """Answer a GetByIndex or a Query through `answer`, alone or coalesced with others. Raises as `answer`."""
-        member = member_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
-        if member is None:
+        lookup = lookup_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
+        if lookup is None:
             response = await answer(request, deadline, user)
         else:
-            response = await self._page_of(member, lambda asked: answer(asked, deadline, user), deadline)
+            response = await self._page_of(lookup, lambda asked: answer(asked, deadline, user), deadline)
         if not response.offers_shares:  # such as a user with a rate limit, for which each request must count
             response.ClearField("join_offer")
         return response
 
-    async def _page_of(self, member: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
-        shape = self._shapes.get(member.shape)
-        if shape is None or shape.owes:
-            return await self._alone(member, ask)
+    async def _page_of(self, lookup: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
+        shape = self._shapes.get(lookup.shape)
+        if shape is None or shape.suspended_for:
+            return await self._alone(lookup, ask)
         woken = asyncio.Event()
-        member.wake = woken.set
+        lookup.wake = woken.set
         timeout_s = deadline - self._clock.now()
-        if shape.try_join(member, timeout_s):
+        if shape.try_add(lookup, timeout_s):
             await _wait(woken, shape.patience_s(timeout_s))
         else:
-            is_busy, lookup_group = shape.is_busy, shape.new_party(member, timeout_s)
+            is_busy, lookup_group = shape.is_busy, shape.new_group(lookup, timeout_s)
             try:
                 if is_busy:
                     await next_iteration()
                 if lookup_group.should_collect:
                     woken.clear()
                     await _wait(woken, lookup_group.collecting_s())
-                if len(members := lookup_group.close()) == 1:
-                    return await self._alone(member, ask)
-                await self._ask_for(lookup_group, members, ask)
+                if len(lookups := lookup_group.close()) == 1:
+                    return await self._alone(lookup, ask)
+                await self._ask_for(lookup_group, lookups, ask)
             finally:
                 lookup_group.end()
-        if member.refusal is not None:
-            raise member.refusal
-        if member.answer is None:
+        if lookup.refusal is not None:
+            raise lookup.refusal
+        if lookup.answer is None:
             try:
-                return await self._alone(member, ask)
+                return await self._alone(lookup, ask)
             except TRANSIENT_ERRORS:
-                if member.answer is None:  # else the coalesced answer arrived while the request of its own failed
+                if lookup.answer is None:  # else the coalesced answer arrived while the request of its own failed
                     raise
         self.joined += 1
-        return _filled(member, *member.answer)
+        return _filled(lookup, *lookup.answer)
 
-    async def _alone(self, member: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]]) -> Any:
-        response = await ask(member.request)
-        if response.join_offer or member.shape in self._shapes:  # a unique lookup is never coalesced
-            observe(self._shapes, member, response, _items_in(member, response))
+    async def _alone(self, lookup: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]]) -> Any:
+        response = await ask(lookup.request)
+        if response.join_offer or lookup.shape in self._shapes:  # a unique lookup is never coalesced
+            observe(self._shapes, lookup, response, _items_in(lookup, response))
         return response
 
     async def _ask_for(
-        self, lookup_group: LookupGroup, members: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
+        self, lookup_group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
     ) -> None:
         try:
-            response = await ask(coalesced_request(members, self._limits.page_items_max))
+            response = await ask(coalesced_request(lookups, self._limits.page_items_max))
         except RingholdError as error:
             lookup_group.fail(error)
             if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
                 raise
         else:
-            lookup_group.accept(response, _items_in(members[0], response))
+            lookup_group.accept(response, _items_in(lookups[0], response))
 
 
 async def _wait(woken: asyncio.Event, seconds: float) -> None:
@@ -140,16 +140,16 @@ async def _wait(woken: asyncio.Event, seconds: float) -> None:
         timer.cancel()
 
 
-def _items_in(member: CoalescedLookup, response: Any) -> Sequence[Any]:
-    if member.request.stored_format:
+def _items_in(lookup: CoalescedLookup, response: Any) -> Sequence[Any]:
+    if lookup.request.stored_format:
         return matches_in(response.stored)
-    messages: Sequence[Any] = response.records if member.field else response.matches
+    messages: Sequence[Any] = response.records if lookup.field else response.matches
     return messages
 
 
-def _filled(member: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any:
-    if not member.request.stored_format:
-        (response.records if member.field else response.matches).extend(items)
+def _filled(lookup: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any:
+    if not lookup.request.stored_format:
+        (response.records if lookup.field else response.matches).extend(items)
         return response
     stored = response.stored
     stored.format = STORED_FORMAT

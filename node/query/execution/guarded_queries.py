@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from ....api._internal.filters.parsing import Filter
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
-from ....api._internal.wire.positions import Cursor
+from ....api._internal.wire.positions import QueryCursor
 from ....api._internal.wire.read_tokens import (
     EXAMINED_BYTES_MAX,
     EXAMINED_MAX,
@@ -214,7 +214,7 @@ class GuardedQueries:
         own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
         asked = GuardedCall(request, tag, order, own_writes, deadline, topology)
         self._scatter_gather.limits.check_key(turn_key := key_of_query(criteria))
-        preferences = Preferences(order, sort=sort_options(request, Cursor()))
+        preferences = Preferences(order, sort=sort_options(request, QueryCursor()))
         async with self._memory.enter() as reservation:
             answer = partial(self._answer, asked, reservation)
             response = await self._planner.run_criteria(

@@ -3,7 +3,7 @@
 `QueryService.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
 reads one page through the pipeline (pipeline.py) and builds the response.
 
-A *pair* is an index value with a key, and gives a match its position. A page token holds a `Cursor`: the chosen index,
+A *pair* is an index value with a key, and gives a match its position. A page token holds a `QueryCursor`: the chosen index,
 so that a new index does not reorder a running query, and an *edge*, which is a position between two pairs. A page reads
 forward from the edge, or backward if the token is that of a previous page.
 """
@@ -25,7 +25,7 @@ from ....api._internal.wire.merge import Match
 from ....api._internal.wire.positions import (
     SORTED_PAGE_ITEMS_MAX,
     Choice,
-    Cursor,
+    QueryCursor,
     criteria_checksum,
     edge_after,
     is_descending,
@@ -88,7 +88,7 @@ def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> Non
         raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
 
 
-def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptions | None:
+def sort_options(request: queries_pb2.QueryRequest, cursor: QueryCursor) -> SortOptions | None:
     """The options of an in-memory sort; None if there must be none, as after a page in index order."""
     if not request.order_by or request.never_sort or (cursor.choice is not None and not cursor.read_by):
         return None
@@ -103,7 +103,7 @@ class QueryCall(msgspec.Struct, frozen=True):
 
     request: queries_pb2.QueryRequest
     context: QueryContext
-    cursor: Cursor
+    cursor: QueryCursor
     checksum: bytes
 
     def is_mirrored(self, plan: Plan) -> bool:
@@ -165,7 +165,7 @@ class QueryService:
         request, plan, access, sort = call.request, planned.plan, planned.access, planned.sort
         response = queries_pb2.QueryResponse()
         selection = by_criteria(request.criteria, planned)
-        first_page = Cursor(planned.choice, read_by=sort.read_by if sort else ())
+        first_page = QueryCursor(planned.choice, read_by=sort.read_by if sort else ())
         if sort is not None and access is not None and access.definition.unique and access.whole_value is not None:
             sort = None  # one record needs no sort, and only its claim finds a unique value that moves (P19)
         if access is not None and has_claims(plan, call.context.topology) and access.has_whole_values:
@@ -187,7 +187,7 @@ class QueryService:
         if request.stored_format:
             response.first_page_token = token_of(first_page, call.checksum)
         if planned.choice != SCAN and may_be_coalesced(selection, call.context):
-            response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
+            response.join_offer = msgspec.msgpack.encode(QueryCursor(planned.choice))
         if request.explain:
             await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
             explain_sort(response, sort)
@@ -223,14 +223,14 @@ class QueryService:
         if context.shares:
             response.share.count_checksum = checksum
         if next_position:
-            response.next_page_token = token_of(Cursor(choice, next_position), call.checksum)
+            response.next_page_token = token_of(QueryCursor(choice, next_position), call.checksum)
         return found
 
     async def _records_page(
         self,
         call: QueryCall,
         selection: QuerySelection,
-        first_page: Cursor,
+        first_page: QueryCursor,
         sort: PlannedSort | None,
         response: queries_pb2.QueryResponse,
     ) -> QueryResult:
@@ -331,7 +331,7 @@ class QueryService:
 
 def _parse_request(
     request: queries_pb2.QueryRequest, topology: Topology, limits: Limits
-) -> tuple[Order, Cursor, bytes]:
+) -> tuple[Order, QueryCursor, bytes]:
     """Return the order, the cursor at which the page begins, and the tokens' checksum. Raises for a bad request."""
     if request.fields:
         check_query_lists(request, limits)
@@ -343,7 +343,7 @@ def _parse_request(
     if request.count_only and request.offset:
         raise invalid("a count has no offset")
     checksum = _token_checksum(request, order)
-    cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
+    cursor = position_in(request.page_token, checksum, QueryCursor) if request.page_token else QueryCursor()
     if request.offset or cursor.skip:
         check_offset(max(request.offset, cursor.skip), topology.feature_level)
         skip = cursor.skip if request.page_token else request.offset

@@ -29,7 +29,7 @@ from ...statemachine.encoding import value_in_row
 from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, escape, leading_fields
 from ...transactions.claims import group_of_claim
-from ...transactions.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
+from ...transactions.local_claims import NOT_DECLARED, LocalClaims, UniqueLookup, ValueHolder
 from ..planning.plans import Plan, Reading, probe_of
 from ..planning.request_filters import filter_in_time
 from .pipeline_types import QueryContext, QueryResult, QuerySelection
@@ -42,7 +42,7 @@ COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 UNANSWERED_MAX = 3
 """After this many empty answers, the claim's only replica is damaged, or its leader runs version 0.3.0."""
 
-ClaimAnswer: TypeAlias = Holder | RingholdError | None
+ClaimAnswer: TypeAlias = ValueHolder | RingholdError | None
 """What the leader of a claim answers: the holder, a transient error, or nothing."""
 
 
@@ -80,14 +80,14 @@ class UniqueLookups:
                 explain_gathering(found.explanation, work, context.topology, elapsed_s)
         return found
 
-    async def holder_of(self, value: bytes, selection: QuerySelection, context: QueryContext) -> Holder | None:
+    async def holder_of(self, value: bytes, selection: QuerySelection, context: QueryContext) -> ValueHolder | None:
         """Find the record that holds a value, among the keys that the user may read. Otherwise like `_holder`."""
         plan, user, names = selection.plan, context.user, selection.claim_names
         prefixes = () if user is None or context.sees_all else tuple(user.prefixes[Right.READ])
         if not context.sees_all and not prefixes:
             return None
         ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in names}
-        lookup = Lookup(escape(plan.spec.source.index.encode()) + value, ids, prefixes)
+        lookup = UniqueLookup(escape(plan.spec.source.index.encode()) + value, ids, prefixes)
         group = group_of_claim(lookup.entry, context.topology.partitions)
         return await self._holder(group, lookup, names, plan, context.deadline)
 
@@ -114,8 +114,8 @@ class UniqueLookups:
         return row
 
     async def _holder(
-        self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
-    ) -> Holder | None:
+        self, group: int, lookup: UniqueLookup, names: Sequence[str], plan: Plan, deadline: float
+    ) -> ValueHolder | None:
         """Find a claim's holder; None if the claim can't be read. Raises as `ScatterGather.gather`, and KeysLocked.
 
         All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
@@ -130,14 +130,14 @@ class UniqueLookups:
         while True:
             if self._complete_ids.issuperset(ids):
                 found = await self._find(group, lookup, deadline)
-                if isinstance(found, Holder):
+                if isinstance(found, ValueHolder):
                     return found
                 if found is None:
                     # During a rebuild the leader can't tell whether all partitions still claim values for the index.
                     # They have done so until now if they all have it afterwards.
                     found = await self._find(group, lookup.for_any_catalog(), deadline)
                 await confirm()
-                if isinstance(found, Holder):
+                if isinstance(found, ValueHolder):
                     return found
             else:
                 found = await self._learn_complete(group, lookup.for_any_catalog(), ids, confirm, deadline)
@@ -151,7 +151,12 @@ class UniqueLookups:
             failures += 1
 
     async def _learn_complete(
-        self, group: int, lookup: Lookup, ids: Sequence[int], confirm: Callable[[], Awaitable[None]], deadline: float
+        self,
+        group: int,
+        lookup: UniqueLookup,
+        ids: Sequence[int],
+        confirm: Callable[[], Awaitable[None]],
+        deadline: float,
     ) -> ClaimAnswer:
         """Note the indexes as complete if they are. Returns the last answer of the leader, and raises as `confirm`.
 
@@ -163,16 +168,16 @@ class UniqueLookups:
         """
         before = await self._find(group, lookup, deadline)
         await confirm()
-        if not isinstance(before, Holder):
+        if not isinstance(before, ValueHolder):
             return before
         after = await self._find(group, lookup, deadline)
-        if isinstance(after, Holder) and after.catalog_version == before.catalog_version:
+        if isinstance(after, ValueHolder) and after.catalog_version == before.catalog_version:
             if len(self._complete_ids) > COMPLETE_IDS_MAX:
                 self._complete_ids.clear()
             self._complete_ids.update(ids)
         return after
 
-    async def _find(self, group: int, lookup: Lookup, deadline: float) -> ClaimAnswer:
+    async def _find(self, group: int, lookup: UniqueLookup, deadline: float) -> ClaimAnswer:
         """Asks the leader of the claim. Leaves half of the time for asking all partitions."""
         router = self._router
         until = (router.clock.now() + deadline) / 2
@@ -188,13 +193,13 @@ class UniqueLookups:
         except RingholdError:  # damage, which the partitions report if it concerns the answer
             return None
 
-    async def _find_at(self, lookup: Lookup, leader: LeaderAttempt) -> Holder | None:
+    async def _find_at(self, lookup: UniqueLookup, leader: LeaderAttempt) -> ValueHolder | None:
         sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
         reply = await leader.send(Request(lookup=sent))
         if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
             raise RequestLost("the reply has no valid result of a lookup")
         found = reply.lookup
-        return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
+        return ValueHolder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 
 def stored_value(bounds: Bounds, fields: int) -> bytes:

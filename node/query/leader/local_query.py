@@ -39,7 +39,7 @@ from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import Engine, EngineView, ViewClosed
-from ...storage.warming import Warming
+from ...storage.warming import ColdReadDetector
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
 from .indexed_sorts import indexed_sort
@@ -527,7 +527,7 @@ class PagePrefetcher:
     `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/warming.py.
     """
 
-    def __init__(self, *, engine: Engine, warming: Warming, pause: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, *, engine: Engine, warming: ColdReadDetector, pause: Callable[[], Awaitable[None]]) -> None:
         self._engine = engine
         self._warming = warming
         self._pause = pause

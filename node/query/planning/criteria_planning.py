@@ -31,7 +31,15 @@ from ...reading.queries import RANGES_MAX
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
 from ...statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
-from ...statemachine.query_spec import NO_INDEX, Branch, PageLimits, QuerySpec, RecordTest, Source, selected_entries
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    IndexBranch,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+    selected_entries,
+)
 from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, named, needs_index, why_scanned
@@ -153,7 +161,7 @@ class United(NamedTuple):
     """The index of each branch of an `$or`, and its selected part."""
 
     known: Sequence[KnownIndex]
-    branches: Sequence[Branch]
+    branches: Sequence[IndexBranch]
 
 
 class Preferences(NamedTuple):

@@ -15,7 +15,7 @@ from ....api._internal.slicing import Sliced
 from ....api.limits import MIB
 from ...reading.queries import LISTED_RANGES_MAX
 from ...reading.united_indexes import UNITED_INDEX, united_ranges
-from ...statemachine.query_spec import Branch, QuerySpec
+from ...statemachine.query_spec import IndexBranch, QuerySpec
 from ...storage.keyspace import Bounds
 from .field_bounds import Scope, intersection
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Strength, ranked_within, sole_values_at
@@ -123,12 +123,12 @@ class UnionSearch:
         return [ServedBranch(position, access, scope) for position, access in ranking[:1]]
 
 
-def branches_of(union: Sequence[ServedBranch]) -> Sliced[list[Branch]]:
+def branches_of(union: Sequence[ServedBranch]) -> Sliced[list[IndexBranch]]:
     branches = []
     for _, access, scope in union:
         narrow = yield from _narrowed(access, scope)
         branches.append(
-            Branch(
+            IndexBranch(
                 index=access.definition.stored_name,
                 ranges=(yield from access.ranges_in_slices()),
                 is_compound=len(access.definition.fields) > 1,
@@ -141,7 +141,7 @@ def branches_of(union: Sequence[ServedBranch]) -> Sliced[list[Branch]]:
     return branches
 
 
-def united_part(spec: QuerySpec, branches: Sequence[Branch], order: Order) -> QuerySpec:
+def united_part(spec: QuerySpec, branches: Sequence[IndexBranch], order: Order) -> QuerySpec:
     """The query for the selected parts of the indexes."""
     ranges = united_ranges(each.ranges for each in branches)
     spec = spec.with_source(

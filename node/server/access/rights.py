@@ -99,7 +99,7 @@ def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.De
         require(permissions, Right.READ, request.key)
 
 
-def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
+def check_turn(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -> None:
     """Check only the read keys of a turn. transactions/turns.py leaves out written keys that the user may not read."""
     for key in request.read_keys:
         require(permissions, Right.READ, key)

@@ -14,7 +14,7 @@ from ..rest.browsers import PROTECTIVE_HEADERS
 from .context import ConsoleContext
 
 
-class ConsoleFront:
+class ConsoleOnDemand:
     """Serves the paths of the console, and passes all other requests to `rest`."""
 
     def __init__(self, context: ConsoleContext, rest: HttpHandler) -> None:

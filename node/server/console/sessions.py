@@ -26,7 +26,7 @@ NONCE_BYTES = 16
 """The cipher is deterministic. With these, no two sessions have the same cookie and the same proof in their forms."""
 
 
-class Session(NamedTuple):
+class ConsoleSession(NamedTuple):
     """A signed-in browser. `id` is the start of the cookie's content: its expiry, and a part of its nonce."""
 
     token: str
@@ -38,14 +38,14 @@ def session_cookie(token: str, secrets: ClusterSecrets, now_ms: int) -> str:
     return token_text(session_cipher(secrets.first).encrypt(content, None))
 
 
-def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> Session | None:
+def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> ConsoleSession | None:
     """The inverse of `session_cookie`. None if the cookie is too old, damaged, or made with another secret."""
     for secret in secrets.accepted if cookie else ():
         with suppress(InvalidTag, ValueError):
             content = session_cipher(secret).decrypt(base64.urlsafe_b64decode(cookie + "=="), None)
             is_valid = now_ms < int.from_bytes(content[:TIME_BYTES])
             token = content[TIME_BYTES + NONCE_BYTES :].decode()
-            return Session(token, content[:SESSION_ID_BYTES]) if is_valid else None
+            return ConsoleSession(token, content[:SESSION_ID_BYTES]) if is_valid else None
     return None
 
 

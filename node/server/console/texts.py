@@ -49,7 +49,7 @@ def key_text(key: bytes) -> str:
     return quoted_word(key + b" ")[:-2] + '"'  # with a space it always has quotes
 
 
-def typed_key(text: str) -> bytes:
+def key_in_form(text: str) -> bytes:
     """The inverse of `key_text`. Raises UsageError."""
     if text.startswith('"') and re.fullmatch(QUOTED, text):
         return ESCAPE.sub(bytes_of_escape, text[1:-1].encode())

@@ -19,7 +19,7 @@ from ..rest.call import RestCall
 from ..rest.problems import malformed
 from .context import ConsoleContext
 from .sessions import session_in
-from .texts import typed_key
+from .texts import key_in_form
 
 METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
 
@@ -90,7 +90,7 @@ class Visit:
 
     def key(self, name: str = "key") -> bytes:
         """A field that has a key, a prefix or an index value. Raises UsageError."""
-        return typed_key(self.text(name))
+        return key_in_form(self.text(name))
 
     def number(self, name: str) -> int:
         """A field that has a whole number; 0 if it is empty. Raises InvalidRequest."""

@@ -14,7 +14,7 @@ from .connection import DirectConnection, DirectService
 CHECK_INTERVAL_S = 5.0
 
 
-class DirectFront:
+class DirectServer:
     """Serves every method of the dispatcher that has one response. `identity` returns the ids of cluster and node."""
 
     def __init__(

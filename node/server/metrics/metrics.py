@@ -287,7 +287,7 @@ class NodeCollector:
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
         outrun = "Snapshots being sent that writes outrun. A repair throttles the writers, and a move waits."
         yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_copies)
-        yield from copy_metrics(installer.copies())
+        yield from transfer_metrics(installer.copies())
         now, latency = self._clock.now(), self._node.replication.command_latency
         ratio = self._node.replication.pacer.rate_factor(now)
         yield gauge("ringhold_snapshot_rate_ratio", "Fraction of their full rate that background jobs may use.", ratio)
@@ -390,7 +390,7 @@ async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:
         yield family(each.type, each.name, each.documentation, each.samples[0].value)
 
 
-def copy_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
+def transfer_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
     """The metrics of each snapshot transfer that this node receives. Their series end with the transfer."""
     running = {partition_label(copy): copy for copy in copies if copy.is_running}
     done = {label: copy.bytes_done for label, copy in running.items()}

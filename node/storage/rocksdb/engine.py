@@ -26,15 +26,15 @@ from pathlib import Path
 from rocksdict import Cache, Checkpoint
 from rocksdict import WriteBatch as NativeBatch
 
-from ....api._internal.host.durability import make_folder, sync_file, sync_folder
+from ....api._internal.host.durability import make_directory, sync_directory, sync_file
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
 from ..engine import CompactionSpace, EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
-from ..folder_lock import FolderLock
+from ..folder_lock import DirectoryLock
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import WarmingThreads, disk_reads_of_thread
+from ..warming_threads import PrefetchThreads, disk_reads_of_thread
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number
@@ -73,7 +73,7 @@ class RocksdbEngine:
         self._syncs = SyncThread(self._flush, self._failure)
         self._background = ThreadPoolExecutor(1, thread_name_prefix="engine-files")  # for `maintain` and `checkpoint`
         with ExitStack() as opened:
-            opened.callback(FolderLock(path, LOCK_FILE).release)
+            opened.callback(DirectoryLock(path, LOCK_FILE).release)
             if not (path / FILES / "CURRENT").exists() and any((path / FILES).glob("*.sst")):
                 # RocksDB would create an empty database and delete the tables.
                 raise EngineDamaged(f"the storage engine in {path} is damaged: {FILES}/CURRENT is missing")
@@ -90,7 +90,7 @@ class RocksdbEngine:
                     database=self._database, path=path / GARBAGE_FILE, last_opening=last_opening
                 )
                 opened.callback(self._garbage.close)
-                sync_folder(path)
+                sync_directory(path)
                 self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
                 self._check_room()
                 tables = RocksdbTables(
@@ -113,7 +113,7 @@ class RocksdbEngine:
             )
             opened.callback(self._stop_background_work)
             opened.callback(self._syncs.close)
-            self._warming = WarmingThreads(lambda key: self.get_many([key])[0])  # `get` would keep the GIL
+            self._warming = PrefetchThreads(lambda key: self.get_many([key])[0])  # `get` would keep the GIL
             opened.callback(self._warming.close)
             self._opened = opened.pop_all()
 
@@ -336,14 +336,14 @@ class RocksdbEngine:
 
     def _copy(self, path: Path) -> None:
         """Write a durable checkpoint into a new directory. Runs in the background thread."""
-        make_folder(path.parent)
+        make_directory(path.parent)
         path.mkdir()
         copy = path / FILES
         self._create_checkpoint(copy)
         for file in copy.iterdir():
             sync_file(file)
         for folder in (copy, path, path.parent):
-            sync_folder(folder)
+            sync_directory(folder)
 
 
 def _native(batch: WriteBatch) -> NativeBatch:

@@ -226,7 +226,7 @@ class SqliteReader:
             raise self._failure.record(engine_failure(error, self._folder)) from error
 
 
-class WarmingReaders:
+class PrefetchReaders:
     """The connections on which threads prefetch rows. `open_reader` is called when all are in use. Thread-safe.
 
     Their reads overlap without a gap, and each read prevents a restart of the WAL. So they pause for a restart.

@@ -14,13 +14,13 @@ from contextlib import ExitStack, closing, suppress
 from math import inf
 from pathlib import Path
 
-from ....api._internal.host.durability import make_folder, sync_file, sync_folder
+from ....api._internal.host.durability import make_directory, sync_directory, sync_file
 from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
-from ..folder_lock import FolderLock
+from ..folder_lock import DirectoryLock
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import WarmingThreads, disk_reads_of_thread
+from ..warming_threads import PrefetchThreads, disk_reads_of_thread
 from .file import SqliteFile, SqliteView
 from .maintenance import Maintenance
 from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file
@@ -49,7 +49,7 @@ class SqliteEngine:
         self._flush_lock = threading.Lock()
         self._syncs = SyncThread(self._flush, StickyFailure())  # each file has its own failure
         with ExitStack() as opened:
-            opened.callback(FolderLock(path, LOCK_FILE).release)
+            opened.callback(DirectoryLock(path, LOCK_FILE).release)
             try:
                 self._file = SqliteFile(valid_file(path), self._config)
                 opened.callback(lambda: self._file.close())  # noqa: PLW0108 - a rewrite changes `_file`
@@ -60,7 +60,7 @@ class SqliteEngine:
             opened.callback(self._close_other_files)
             opened.callback(self._syncs.close)
             self._background = opened.enter_context(ThreadPoolExecutor(1, thread_name_prefix="engine-maintenance"))
-            self._warming = WarmingThreads(lambda key: self._file.warming.get(key))  # noqa: PLW0108 - as above
+            self._warming = PrefetchThreads(lambda key: self._file.warming.get(key))  # noqa: PLW0108 - as above
             opened.callback(self._warming.close)
             self._opened = opened.pop_all()
 
@@ -199,7 +199,7 @@ def copy_file(path: Path, folder: Path) -> None:
 
     The WAL can't be restarted during the copy and grows with every write.
     """
-    make_folder(folder.parent)
+    make_directory(folder.parent)
     folder.mkdir()
     copy = folder / FIRST_FILE
     try:
@@ -208,5 +208,5 @@ def copy_file(path: Path, folder: Path) -> None:
     except sqlite3.Error as error:
         raise OSError(errno.EIO, f"the copy failed: {error}", str(copy)) from error
     sync_file(copy)
-    sync_folder(folder)
-    sync_folder(folder.parent)
+    sync_directory(folder)
+    sync_directory(folder.parent)

@@ -6,11 +6,11 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 
-from ....api._internal.host.durability import sync_folder
+from ....api._internal.host.durability import sync_directory
 from ..engine import EngineFailed, KeyRange, Row, ViewClosed, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from . import tables
-from .connections import SqliteReader, SqliteWriter, WarmingReaders
+from .connections import PrefetchReaders, SqliteReader, SqliteWriter
 from .settings import SqliteConfig
 from .wal import WriteAheadLog
 
@@ -72,7 +72,7 @@ class SqliteFile:
             self.background_reader = self._open_reader()
             opened.callback(self.background_reader.close)
             opened.callback(self._close_idle)
-            self.warming = WarmingReaders(self._open_for_warming)
+            self.warming = PrefetchReaders(self._open_for_warming)
             opened.callback(self.warming.close)
             self.log = WriteAheadLog(
                 writer=self._writer, warming=self.warming, config=config, failure=self.failure, opened=opened
@@ -80,7 +80,7 @@ class SqliteFile:
             # What a killed process has left in the system's cache is readable from here on, so it must be durable.
             # SQLite would sync the directory with its own first sync of the WAL, but it may never sync the WAL itself.
             self.log.sync()
-            sync_folder(path.parent)
+            sync_directory(path.parent)
             self.separates_large_values = bool(self.reader.rows(tables.GET_CONVERSION))
             self._large_ids = count(self.reader.rows(tables.LAST_LARGE_ID)[0][0] + 1)
             self._opened = opened.pop_all()

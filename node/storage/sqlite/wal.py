@@ -31,7 +31,7 @@ from contextlib import ExitStack
 from ....api._internal.host.system import sync_content
 from ..engine import EngineFailed
 from ..failure import StickyFailure, engine_failure
-from .connections import SqliteReader, SqliteWriter, WarmingReaders
+from .connections import PrefetchReaders, SqliteReader, SqliteWriter
 from .settings import PAGE_BYTES, SqliteConfig, configure, connect
 
 PAGES_MIN = 64
@@ -56,7 +56,7 @@ class WriteAheadLog:
         self,
         *,
         writer: SqliteWriter,
-        warming: WarmingReaders,
+        warming: PrefetchReaders,
         config: SqliteConfig,
         failure: StickyFailure,
         opened: ExitStack,

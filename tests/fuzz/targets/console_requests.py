@@ -24,9 +24,9 @@ from ringhold.node.server.console.site import ROUTES, ConsoleSite
 from ringhold.node.server.console.texts import (
     editable_value,
     edited_value,
+    key_in_form,
     key_text,
     shown_value,
-    typed_key,
     typed_value,
 )
 from ringhold.node.server.http_connections import HttpConnection
@@ -71,7 +71,7 @@ def any_request(choices: Choices, cluster_id: str) -> bytes:
 async def check(data: bytes) -> None:
     """Any bytes return from a form as they were. Each request gets a page, and gives back its part of the limits."""
     notation, text = finished(editable_value(data))
-    assert typed_key(key_text(data)) == finished(edited_value(notation, typed_value(notation, text))) == data
+    assert key_in_form(key_text(data)) == finished(edited_value(notation, typed_value(notation, text))) == data
     assert all("\0" not in text for _, text in finished(shown_value(data)).parts)
     table = finished(record_table([(b"k", GetResponse(value=data))], ()))
     assert not any(UNSAFE.search(cell.text) for cell in (*table.columns, *(table.rows[0].cells or ())))

@@ -24,7 +24,7 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
-from ringhold.node.server.direct.front import DirectFront
+from ringhold.node.server.direct.front import DirectServer
 
 HELLO = frames.NodeHello("c", "a", ["ringhold.v1.KV/Get"], KIB, 2)
 
@@ -52,7 +52,7 @@ async def check_node(choices: Choices) -> None:
     async with served_node(choices.pick((NO_USERS, USERS))) as node:
         loop.set_exception_handler(lambda _, context: node.errors.append(context["exception"]))
         memory, counters = MemoryBudget(), node.dispatcher.counters
-        front = DirectFront(dispatcher=node.dispatcher, identity=lambda: ("c", "a"), limits=Limits(), memory=memory)
+        front = DirectServer(dispatcher=node.dispatcher, identity=lambda: ("c", "a"), limits=Limits(), memory=memory)
         connection, number = front.connection(UncheckedBytes(memory.unfinished_http_bytes)), 0
         connection.connection_made(PlainTransport())
         positions = {method.name: at for at, method in enumerate(front._service.methods)}

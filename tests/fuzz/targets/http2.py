@@ -13,7 +13,7 @@ from ringhold.api.limits import KIB
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http2.call import LOG
 from ringhold.node.server.http2.config import Http2Config
-from ringhold.node.server.http2.connection import Connection
+from ringhold.node.server.http2.connection import Http2Connection
 from ringhold.node.server.http2.server import Http2Server
 
 CONFIG = Http2Config(
@@ -126,7 +126,7 @@ async def check(data: bytes) -> None:
         server, client = Http2Server(CONFIG), Client()
         server.add_generic_rpc_handlers(node.services)
         await add_standard_services(server)
-        connection = Connection(server.state)
+        connection = Http2Connection(server.state)
         connection.connection_made(Socket())
         client.send_bytes(http2.PREFACE)
         client.send(http2.SETTINGS)

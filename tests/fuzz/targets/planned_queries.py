@@ -11,8 +11,8 @@ from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.indexes.sort_values import sort_values
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.coalesced_pages import coalesced_request, member_of
-from ringhold.api._internal.wire.positions import Cursor, position_in
+from ringhold.api._internal.wire.coalesced_pages import coalesced_request, lookup_of
+from ringhold.api._internal.wire.positions import QueryCursor, position_in
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.node.query.execution.counts import Begun
@@ -22,13 +22,13 @@ from ringhold.node.query.planning.field_bounds import Scope
 from ringhold.node.query.planning.index_advice import Unserved, advice_on, needs_index
 from ringhold.node.query.planning.index_choice import access_to, parse_order
 from ringhold.node.reading.united_indexes import BranchOrder
-from ringhold.node.statemachine.query_spec import Branch
+from ringhold.node.statemachine.query_spec import IndexBranch
 from ringhold.node.storage.keyspace import leading_fields, make_pair
 
 
 def check_joined(text: str) -> None:
     """What is taken for an equality means the same to the parser, alone and joined."""
-    if (member := member_of(QueryRequest(criteria={"filter": text}), None)) is not None:
+    if (member := lookup_of(QueryRequest(criteria={"filter": text}), None)) is not None:
         record = json.dumps({member.field: member.value}, default=str)
         with suppress(InvalidRequest):
             general = parse_filter(" " + text)
@@ -42,13 +42,13 @@ def check_position(position: bytes) -> None:
         (False, make_pair(b"a\0", b"k")),
         (True, make_pair(join_fields([b"a\0", None]), b"k")[1:]),
     ):
-        order = BranchOrder(Branch("i", [], is_compound), b"\x02", 1)
+        order = BranchOrder(IndexBranch("i", [], is_compound), b"\x02", 1)
         assert (rest >= order.rest_at(position)) == (order.pair_of(rest) >= position)
 
 
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
-    for kind in (Cursor, WalkPosition, SweepPosition, Begun):
+    for kind in (QueryCursor, WalkPosition, SweepPosition, Begun):
         with suppress(InvalidRequest):
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))

@@ -2,11 +2,11 @@
 
 from fuzz.targets.stored_records import engine_with
 
-from ringhold.node.own_records.saved_tallies import TALLY_PREFIX, load_tallies
+from ringhold.node.own_records.saved_tallies import USAGE_COUNTER_PREFIX, load_usage_counters
 
 
 def check(data: bytes) -> None:
     """Each is read, or reported as damaged."""
     reported = []
-    (tally,) = load_tallies(engine_with(TALLY_PREFIX + b"start", data), reported.append).values()
+    (tally,) = load_usage_counters(engine_with(USAGE_COUNTER_PREFIX + b"start", data), reported.append).values()
     assert (tally is None) == bool(reported)

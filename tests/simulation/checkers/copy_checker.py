@@ -10,8 +10,8 @@ from typing import Any
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.node.snapshots.installation import Installation
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_copy import LiveCopy
-from ringhold.node.snapshots.source import ServedCopy, SnapshotSource
+from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
 from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, kind_range
 from ringhold.node.storage.memory import MemoryEngine
 
@@ -39,10 +39,10 @@ class CopyChecker:
         """The keys that the nemesis has changed since a copy began. Neither end can know of that."""
 
     def watch_source(self, original: Any) -> Any:
-        def next_chunk(source: SnapshotSource, served: ServedCopy) -> SnapshotChunk:
+        def next_chunk(source: SnapshotSource, served: ServedTransfer) -> SnapshotChunk:
             chunk: SnapshotChunk = original(source, served)
             self._damaged.setdefault(served.id, set())
-            if chunk.is_last if isinstance(served.copy, LiveCopy) else chunk.state:
+            if chunk.is_last if isinstance(served.copy, LiveTransfer) else chunk.state:
                 self._expected[served.id] = shared_rows(source._replica_set.engine, served.group)
             return chunk
 

@@ -9,8 +9,8 @@ from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.brake import Brake
 from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_copy import LiveCopy
-from ringhold.node.snapshots.source import ServedCopy, SnapshotSource
+from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
 
 from ..world import seams
 from ..world.patches import CountPath, Probe, Replace
@@ -78,13 +78,13 @@ def count_resumed_snapshots(note: CountPath) -> Replace:
 
 def count_kinds_of_copies(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
-        def next_chunk(self: SnapshotSource, served: ServedCopy) -> Any:
+        def next_chunk(self: SnapshotSource, served: ServedTransfer) -> Any:
             chunk = original(self, served)
             if chunk.table_part:
                 note("part of a table sent")
             if served.brake.has_priority:
                 note("writers waited for a copy")
-            if chunk.is_last and not isinstance(served.copy, LiveCopy):
+            if chunk.is_last and not isinstance(served.copy, LiveTransfer):
                 note("copy of a view sent")
             if chunk.is_last and self._replica_set.replicas[served.group].leader_state is None:
                 note("copy ended by a follower")
@@ -110,7 +110,7 @@ def count_changed_rows(note: CountPath) -> Replace:
 
 def count_lost_chunks(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
-        def rewind(self: LiveCopy, request: Any) -> Any:
+        def rewind(self: LiveTransfer, request: Any) -> Any:
             is_kept = original(self, request)
             if is_kept and self._lost:
                 note("lost chunks sent again")

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from ringhold.api.client._core.usage import count_request, quota_request
 from ringhold.api.errors import Reason
-from ringhold.node.own_records.saved_tallies import load_tallies
-from ringhold.node.replication.tallies import Tallies
+from ringhold.node.own_records.saved_tallies import load_usage_counters
+from ringhold.node.replication.tallies import UsageCounters
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, split_expiry, split_indexes, value_of
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import Reader
@@ -72,9 +72,9 @@ def check_tallies(simulator: Simulator) -> Iterator[str]:
             continue
         replicas, tallies = machine.node.replication.replica_set, machine.node.replication.tallies
         tallies.follow_replicas()
-        resumed = Tallies(replicas.engine, replicas.state_machines)
+        resumed = UsageCounters(replicas.engine, replicas.state_machines)
         resumed.set_prefixes(tallies.prefixes)
-        resumed.resume(load_tallies(replicas.engine, lambda _: simulator.trace.count("tally damaged")))
+        resumed.resume(load_usage_counters(replicas.engine, lambda _: simulator.trace.count("tally damaged")))
         for group in replicas.state_machines.keys() - {SYSTEM_GROUP}:
             for prefix in tallies.prefixes:
                 tally, stored = tallies.of(group, prefix), stored_bytes(replicas.engine, group, prefix)

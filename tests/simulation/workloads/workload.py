@@ -27,7 +27,7 @@ from ringhold.api.client._core.calls import (
 )
 from ringhold.api.client._core.client_core import ClientCore, Pages
 from ringhold.api.client._core.config import ClientConfig
-from ringhold.api.client._core.window import Traffic
+from ringhold.api.client._core.window import ClientWindows
 from ringhold.api.client._core.wire import query_request, resolve_request
 from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
 from ringhold.api.client.results import Match, Record, Resolution
@@ -104,7 +104,7 @@ class WorkloadClient:
         self._trace = trace
         self._core = self.new_core()
         self._watchdogs: dict[object, AsyncWatchdog] = {}
-        self._traffic = Traffic(now)
+        self._traffic = ClientWindows(now)
         self._recent_mutations: list[Mutation] = []
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=True)
         self._kinds: Mapping[Callable[[], Any], int] = {

@@ -55,7 +55,7 @@ from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.raft_storage import load_replica, put_writes
-from ringhold.node.replication.replica_sizes import RecordSample
+from ringhold.node.replication.replica_sizes import SizeSample
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.spread import Spread
@@ -71,7 +71,7 @@ from ringhold.node.snapshots.brake import Brake
 from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.live_copy import LiveTransfer
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, records
 from ringhold.node.statemachine.branches import Branches
@@ -93,7 +93,7 @@ from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.range_deletion import delete_ranges
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.transactions import attempts, local_claims
-from ringhold.node.transactions.claims import Claiming
+from ringhold.node.transactions.claims import AttemptClaims
 from ringhold.node.transactions.coordinator import Coordinator
 from ringhold.node.transactions.local_claims import LocalClaims
 from ringhold.node.transactions.observers import Observers
@@ -157,7 +157,7 @@ CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
 CHUNKS_SNAPSHOT_KINDS = constant(chunks, "SNAPSHOT_KINDS")
 CHUNKS_VERIFY_ROWS = used_by(chunks, chunks.verify_rows)
-CLAIMING_PROBE = method(Claiming._probe)
+CLAIMING_PROBE = method(AttemptClaims._probe)
 CLAIM_COLLECTOR_WAKE = method(ClaimCollector.wake)
 COLLECTED_PLACEMENTS_ADD_REPLY = method(CollectedPlacements.add_reply)
 CONDITION_IS_MET = method(Condition.is_met)
@@ -187,7 +187,7 @@ HISTORY_RECORD = method(History.record)
 HOLDS_RELEASE = method(Holds.release)
 INCARNATIONS_JUDGE = method(Incarnations.judge)
 INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
-INSTANTS_PRESERVE = method(instants.Instants.preserve)
+INSTANTS_PRESERVE = method(instants.ConsistentSnapshots.preserve)
 INSTANTS_STEP_ROWS_MAX = constant(instants, "STEP_ROWS_MAX")
 INSTANTS_SWEPT_ROWS_MAX = constant(instants, "SWEPT_ROWS_MAX")
 JOURNALS_NOTE = method(journals.Journals.note)
@@ -195,7 +195,7 @@ INDEX_QUERY_BOUNDS_AFTER = used_by(index_pages, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
-LIVE_COPY_REWIND = method(LiveCopy.rewind)
+LIVE_COPY_REWIND = method(LiveTransfer.rewind)
 LOCAL_CLAIMS_CLAIM_NAME = used_by(local_claims, local_claims.ClaimName)
 LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
@@ -258,7 +258,7 @@ RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
 RECORD_STATE_MACHINE_CHANGE_RECORDS = method(RecordStateMachine._change_records)
 RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
-RECORD_SAMPLE_DISK_BYTES = method(RecordSample.disk_bytes)
+RECORD_SAMPLE_DISK_BYTES = method(SizeSample.disk_bytes)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
 RECORD_STATE_MACHINE_DELETE_RANGE = method(RecordStateMachine._delete_range)
 RECORD_STATE_MACHINE_EVALUATE = method(RecordStateMachine._evaluate)

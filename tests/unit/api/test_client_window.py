@@ -23,7 +23,7 @@ from ringhold.api.client._blocking import connections
 from ringhold.api.client._blocking import flow as blocking
 from ringhold.api.client._core import calls, retry_budget, window
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.window import Traffic
+from ringhold.api.client._core.window import ClientWindows
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 
@@ -43,7 +43,7 @@ class Querier:
     """The core and the window of a client. Each page needs the work of both nodes."""
 
     def __init__(self, nodes):
-        self.nodes, self.core, self.traffic = nodes, core_with_topology(), Traffic(now)
+        self.nodes, self.core, self.traffic = nodes, core_with_topology(), ClientWindows(now)
         self.core._context.share_offer.is_made = True
 
     async def query(self):
@@ -153,7 +153,7 @@ async def test_callers_that_repeat_refused_calls_dont_keep_the_window_refusing()
 @virtual_time
 async def test_a_node_that_refuses_holds_up_no_write_for_another():
     """For example while its engine compacts."""
-    core, traffic = core_with_topology(), Traffic(now)
+    core, traffic = core_with_topology(), ClientWindows(now)
 
     async def run(call):
         effect = call.start(now())
@@ -176,7 +176,7 @@ async def test_a_node_that_refuses_holds_up_no_write_for_another():
 @virtual_time
 async def test_a_page_does_not_wait_behind_counts():
     """A node runs them in slices, so it would answer the page at once."""
-    core, traffic = core_with_topology(), Traffic(now)
+    core, traffic = core_with_topology(), ClientWindows(now)
     counts = [page_of(core) for _ in range(20)]
     for call in counts:
         call._query.count_only = True
@@ -188,7 +188,7 @@ async def test_a_page_does_not_wait_behind_counts():
 @virtual_time
 async def test_a_call_does_not_wait_if_it_needs_its_whole_timeout():
     """The nodes are distant."""
-    core, traffic = core_with_topology(), Traffic(now)
+    core, traffic = core_with_topology(), ClientWindows(now)
     await run_in_flow(traffic, page_of(core), lambda _: pass_time(0.1))
     pages = [page_of(core, 0.25) for _ in range(20)]
     await asyncio.gather(*(run_in_flow(traffic, call, lambda _: pass_time(0.1)) for call in pages))
@@ -212,7 +212,7 @@ async def test_a_failover_fails_no_query(election_s):
 @virtual_time
 async def test_calls_that_hang_delay_another_only_briefly():
     """Even if nobody has a timeout."""
-    core, traffic, never = core_with_topology(), Traffic(now), asyncio.Event()
+    core, traffic, never = core_with_topology(), ClientWindows(now), asyncio.Event()
     hanging = asyncio.gather(*(run_in_flow(traffic, page_of(core, inf), lambda _: never.wait()) for _ in range(50)))
     await pass_time(0.01)
     await run_in_flow(traffic, page_of(core, inf), lambda _: asyncio.sleep(0))
@@ -224,7 +224,7 @@ async def test_calls_that_hang_delay_another_only_briefly():
 @virtual_time
 async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
     """The last call finds the window full throughout."""
-    core, traffic = core_with_topology(), Traffic(now)
+    core, traffic = core_with_topology(), ClientWindows(now)
     pages = [page_of(core, 0.2) for _ in range(5)]
     await asyncio.gather(*(run_in_flow(traffic, call, lambda _: pass_time(0.2)) for call in pages))
     assert [call.timeout_s for call in pages] == pytest.approx([0.2] * 4 + [0.1], abs=0.002)
@@ -233,7 +233,7 @@ async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
 @virtual_time
 async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse():
     """They would only make the running ones miss their deadlines."""
-    core, traffic = core_with_topology(), Traffic(now)
+    core, traffic = core_with_topology(), ClientWindows(now)
     traffic.window("queries", "pages").record_refusal(now())
     runs = [partial(run_in_flow, traffic, page_of(core, 1), lambda _: pass_time(0.9)) for _ in range(3)]
     assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
@@ -252,7 +252,7 @@ async def test_a_long_queue_does_not_flood_nodes_that_the_window_has_kept_from_r
 @virtual_time
 async def test_a_starved_client_does_not_open_its_window():
     """Its clock runs three times as fast as its timers, so each of these is late."""
-    core, traffic, never = core_with_topology(), Traffic(lambda: 3 * now()), asyncio.Event()
+    core, traffic, never = core_with_topology(), ClientWindows(lambda: 3 * now()), asyncio.Event()
     hanging = asyncio.gather(*(run_in_flow(traffic, page_of(core, inf), lambda _: never.wait()) for _ in range(50)))
     await pass_time(3)
     assert len(traffic.window("queries", "pages").running) == 4
@@ -262,7 +262,7 @@ async def test_a_starved_client_does_not_open_its_window():
 
 def test_refused_threads_leave_one_by_one_but_by_their_deadlines(monkeypatch):
     """A thread that has no time left passes the one whose turn it is."""
-    traffic, turns = Traffic(now), []
+    traffic, turns = ClientWindows(now), []
     monkeypatch.setattr(connections, "time", SimpleNamespace(sleep=lambda _: turns.append(traffic.refusing.locked())))
     connections.pause_before_refusal(traffic, inf)
     assert turns == [True]
@@ -308,12 +308,12 @@ def test_reads_and_renewals_pass_no_window():
 def write(monkeypatch):
     """Runs a function as a write in a window with one place. Its clock stands still, so no wait ends by itself."""
     monkeypatch.setitem(window.LIMITS_BY_LANE, "writes", (1, 1))
-    core, traffic = core_with_topology(), Traffic(lambda: 0.0)
+    core, traffic = core_with_topology(), ClientWindows(lambda: 0.0)
 
     def run(work):
         return blocking.run_in_flow(traffic, core.mutate(Set("k", "v")), lambda _: work())
 
-    run.window = traffic.window("writes", core.mutate(Set("k", "v")).company)
+    run.window = traffic.window("writes", core.mutate(Set("k", "v")).window_key)
     return run
 
 

@@ -12,7 +12,7 @@ from support.ports import free_ports
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
 from ringhold.node.cli.doctor.cluster import check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 
 OF_THE_MACHINE = ("sync", "descriptors")
 
@@ -55,7 +55,7 @@ def test_unusable_folders_are_found(ringhold: RunCommand, tmp_path: Path) -> Non
     (tmp_path / "file").touch()
     assert problems(ringhold, tmp_path / "file") == [("failure", "disk")]
     assert problems(ringhold, tmp_path, "--disk-reserve-bytes", str(2**50)) == [("failure", "disk")]
-    folder = DataFolder(tmp_path / "other")
+    folder = DataDirectory(tmp_path / "other")
     folder.open_identity(name="a", cluster="other", engine="sqlite")
     folder.close()
     assert problems(ringhold, folder.path) == [("failure", "disk")]

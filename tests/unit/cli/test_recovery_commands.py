@@ -13,7 +13,7 @@ import pytest
 from support.stopped_nodes import change, make_node
 
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.quorum_recovery.application import apply_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
@@ -54,7 +54,7 @@ def survivor(tmp_path: Path) -> Path:
 
 
 def cluster_id_of(path: Path) -> str:
-    folder = DataFolder(path)
+    folder = DataDirectory(path)
     identity = folder.identity()
     folder.close()
     assert identity is not None

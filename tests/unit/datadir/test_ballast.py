@@ -11,8 +11,8 @@ from ringhold.node.datadir.disk_space import (
     BALLAST_BYTES_MAX,
     BALLAST_FILE,
     SMALL_BALLAST_BYTES,
+    DirectoryDevice,
     DiskSpace,
-    FolderDevice,
     LocalDirectoryDevice,
 )
 from ringhold.node.storage.folder_lock import FolderError
@@ -26,13 +26,13 @@ def free_bytes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return free
 
 
-def free_with_ballast(device: FolderDevice) -> int:
+def free_with_ballast(device: DirectoryDevice) -> int:
     return asyncio.run(device.disk_space()).free_bytes
 
 
 def test_the_ballast_is_deleted_when_the_device_is_almost_full(tmp_path: Path, free_bytes: list[int]) -> None:
     """It counts as free space, and is created again when there is twice the reserve."""
-    device, ballast = FolderDevice(tmp_path, 100 * MIB), tmp_path / BALLAST_FILE
+    device, ballast = DirectoryDevice(tmp_path, 100 * MIB), tmp_path / BALLAST_FILE
     assert free_with_ballast(device) == free_bytes[0] + BALLAST_BYTES_MAX
     assert ballast.stat().st_blocks * 512 >= BALLAST_BYTES_MAX
     free_bytes[0] = 10 * MIB
@@ -64,15 +64,15 @@ def test_a_local_directory_gets_its_whole_ballast_when_it_has_grown(tmp_path: Pa
 
 def test_without_a_reserve_there_is_no_ballast(tmp_path: Path, free_bytes: list[int]) -> None:
     """With a small reserve it is half of that."""
-    assert free_with_ballast(FolderDevice(tmp_path, 0)) == free_bytes[0]
-    assert free_with_ballast(FolderDevice(tmp_path, 2 * MIB)) == free_bytes[0] + MIB
+    assert free_with_ballast(DirectoryDevice(tmp_path, 0)) == free_bytes[0]
+    assert free_with_ballast(DirectoryDevice(tmp_path, 2 * MIB)) == free_bytes[0] + MIB
 
 
 def test_a_ballast_that_cannot_be_deleted_is_reported(
     tmp_path: Path, free_bytes: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For example on a read-only device."""
-    device = FolderDevice(tmp_path, None)
+    device = DirectoryDevice(tmp_path, None)
     free_with_ballast(device)
     free_bytes[0] = 0
 

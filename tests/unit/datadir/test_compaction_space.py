@@ -8,7 +8,7 @@ import pytest
 from support.devices import leave_free, small_disk
 from support.nodes import wait_until
 
-from ringhold.node.datadir.disk_space import CompactionsPaused, DiskSpaceMonitor, FolderDevice, NoRoom, Reserve
+from ringhold.node.datadir.disk_space import CompactionsPaused, DirectoryDevice, DiskSpaceMonitor, NoRoom, Reserve
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.rocksdb import room
@@ -33,7 +33,7 @@ class Store:
         self.keys = []
         self.events = []
         self.check = DiskSpaceMonitor(
-            device=FolderDevice(disk, 0),  # without a ballast
+            device=DirectoryDevice(disk, 0),  # without a ballast
             reusable_bytes=self.engine.reusable_bytes,
             compaction_space=self.engine.compaction_space,
             reserve=self.reserve,

@@ -13,43 +13,43 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from ringhold.gossip.core.member import GENERATION_MAX
-from ringhold.node.datadir.folder import DataFolder, Identity, _checksum, format_identity, parse_identity
+from ringhold.node.datadir.folder import DataDirectory, Identity, _checksum, format_identity, parse_identity
 from ringhold.node.storage.folder_lock import FolderError
 
 HOLDER = """
 import sys
 from pathlib import Path
-from ringhold.node.datadir.folder import DataFolder
-folder = DataFolder(Path(sys.argv[1]))
+from ringhold.node.datadir.folder import DataDirectory
+folder = DataDirectory(Path(sys.argv[1]))
 print("held", flush=True)
 sys.stdin.read()
 """
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[DataFolder]:
-    made = DataFolder(tmp_path / "new" / "node")
+def folder(tmp_path: Path) -> Iterator[DataDirectory]:
+    made = DataDirectory(tmp_path / "new" / "node")
     yield made
     made.close()
 
 
-def make(folder: DataFolder, *, name: str = "a", cluster: str = "c", engine: str = "sqlite") -> Identity:
+def make(folder: DataDirectory, *, name: str = "a", cluster: str = "c", engine: str = "sqlite") -> Identity:
     return folder.open_identity(name=name, cluster=cluster, engine=engine)
 
 
-def test_an_identity_is_created_once(folder: DataFolder) -> None:
+def test_an_identity_is_created_once(folder: DataDirectory) -> None:
     """Each new folder gets a random node id, which never changes."""
     assert folder.identity() is None
     first = make(folder)
     assert first == Identity(first.node_id, "a", "c", "sqlite", 0)
     assert len(first.node_id) == 32
     assert make(folder) == folder.identity() == first
-    other = DataFolder(folder.path / "other")
+    other = DataDirectory(folder.path / "other")
     assert make(other).node_id != first.node_id
     other.close()
 
 
-def test_the_cluster_id_is_stored(folder: DataFolder) -> None:
+def test_the_cluster_id_is_stored(folder: DataDirectory) -> None:
     """It is kept over starts and renames, and can't be replaced."""
     make(folder)
     adopted = folder.save_cluster("c-1", formed=False)
@@ -62,7 +62,7 @@ def test_the_cluster_id_is_stored(folder: DataFolder) -> None:
         folder.save_cluster("c-2", formed=False)
 
 
-def test_a_recovery_changes_the_cluster_id(folder: DataFolder) -> None:
+def test_a_recovery_changes_the_cluster_id(folder: DataDirectory) -> None:
     """Only for nodes of the recovered cluster. The change is idempotent."""
     make(folder)
     folder.save_cluster("c-1", formed=False)
@@ -73,7 +73,7 @@ def test_a_recovery_changes_the_cluster_id(folder: DataFolder) -> None:
         folder.change_cluster("c-1", "c-3")
 
 
-def test_an_engine_without_an_identity_is_rejected(folder: DataFolder) -> None:
+def test_an_engine_without_an_identity_is_rejected(folder: DataDirectory) -> None:
     """It has votes and data of an unknown node id."""
     folder.engine_path.mkdir()
     first = make(folder)
@@ -84,7 +84,7 @@ def test_an_engine_without_an_identity_is_rejected(folder: DataFolder) -> None:
         make(folder)
 
 
-def test_identities_of_earlier_versions_are_accepted(folder: DataFolder) -> None:
+def test_identities_of_earlier_versions_are_accepted(folder: DataDirectory) -> None:
     """Missing fields get their defaults."""
     first = make(folder)
     optional = {"cluster_id", "left", "former", "format"}
@@ -93,24 +93,24 @@ def test_identities_of_earlier_versions_are_accepted(folder: DataFolder) -> None
     assert parse_identity(text.encode()) == first
 
 
-def test_each_start_increases_the_generation(folder: DataFolder) -> None:
+def test_each_start_increases_the_generation(folder: DataDirectory) -> None:
     """Also after the folder was opened again."""
     made = make(folder)
     assert [folder.start_generation().generation for _ in range(3)] == [1, 2, 3]
     folder.close()
-    again = DataFolder(folder.path)
+    again = DataDirectory(folder.path)
     assert again.start_generation(above=2) == Identity(made.node_id, "a", "c", "sqlite", 4)
     folder._lock = again._lock
 
 
-def test_the_generation_exceeds_the_one_that_other_nodes_know(folder: DataFolder) -> None:
+def test_the_generation_exceeds_the_one_that_other_nodes_know(folder: DataDirectory) -> None:
     """The higher of both numbers is increased."""
     make(folder)
     assert [folder.start_generation(above).generation for above in (7, 3, 9)] == [8, 9, 10]
     assert folder.start_generation().generation == 11
 
 
-def test_a_generation_that_other_nodes_refuse_is_not_stored(folder: DataFolder) -> None:
+def test_a_generation_that_other_nodes_refuse_is_not_stored(folder: DataDirectory) -> None:
     """Another machine may have reported it. The node can start again."""
     folder.open_identity(name="a", cluster="c", engine="sqlite")
     with pytest.raises(FolderError, match="the highest one is"):
@@ -118,7 +118,7 @@ def test_a_generation_that_other_nodes_refuse_is_not_stored(folder: DataFolder) 
     assert folder.start_generation().generation == 1
 
 
-def test_a_node_can_be_renamed(folder: DataFolder) -> None:
+def test_a_node_can_be_renamed(folder: DataDirectory) -> None:
     """Its node id does not change."""
     first = make(folder)
     renamed = make(folder, name="b")
@@ -132,7 +132,7 @@ def test_a_node_can_be_renamed(folder: DataFolder) -> None:
         ({"engine": "rocksdb"}, "belongs to engine 'sqlite', not to 'rocksdb'"),
     ],
 )
-def test_another_cluster_or_engine_is_rejected(folder: DataFolder, wanted: dict[str, str], sentence: str) -> None:
+def test_another_cluster_or_engine_is_rejected(folder: DataDirectory, wanted: dict[str, str], sentence: str) -> None:
     """The error contains both names, and the folder is not changed."""
     first = make(folder)
     with pytest.raises(FolderError, match=sentence):
@@ -150,12 +150,12 @@ def test_a_second_process_is_rejected_while_the_first_runs(tmp_path: Path) -> No
         assert holder.stdout is not None
         assert holder.stdout.readline() == "held\n"
         with pytest.raises(FolderError, match=f"is in use by process {holder.pid}$"):
-            DataFolder(tmp_path)
+            DataDirectory(tmp_path)
         holder.kill()
-    DataFolder(tmp_path).close()
+    DataDirectory(tmp_path).close()
 
 
-def test_a_damaged_identity_file_is_rejected(folder: DataFolder) -> None:
+def test_a_damaged_identity_file_is_rejected(folder: DataDirectory) -> None:
     """It is never replaced by a new identity."""
     path = folder.path / "identity.json"
     for content in (
@@ -173,7 +173,7 @@ def test_a_damaged_identity_file_is_rejected(folder: DataFolder) -> None:
         assert path.read_bytes() == content
 
 
-def test_a_modified_identity_is_rejected(folder: DataFolder) -> None:
+def test_a_modified_identity_is_rejected(folder: DataDirectory) -> None:
     """Its checksum does not match."""
     identity = make(folder)
     document = json.loads(format_identity(identity))
@@ -183,7 +183,7 @@ def test_a_modified_identity_is_rejected(folder: DataFolder) -> None:
     assert parse_identity(format_identity(identity)) == identity
 
 
-def test_a_temporary_file_of_a_crash_is_ignored(folder: DataFolder) -> None:
+def test_a_temporary_file_of_a_crash_is_ignored(folder: DataDirectory) -> None:
     """The old identity is still valid, and the next change replaces the temporary file."""
     first = make(folder)
     (folder.path / "identity.json.new").write_bytes(b"half of an iden")
@@ -195,9 +195,9 @@ def test_a_file_is_rejected(tmp_path: Path) -> None:
     """The path is a file, or contains one."""
     (tmp_path / "file").write_text("")
     with pytest.raises(FolderError, match="a file of that name exists"):
-        DataFolder(tmp_path / "file")
+        DataDirectory(tmp_path / "file")
     with pytest.raises(FolderError, match=r"not a directory|file of that name"):
-        DataFolder(tmp_path / "file" / "node")
+        DataDirectory(tmp_path / "file" / "node")
 
 
 def test_a_folder_without_write_permission_is_rejected() -> None:
@@ -206,7 +206,7 @@ def test_a_folder_without_write_permission_is_rejected() -> None:
         Path(path).chmod(0o555)
         for folder in (Path(path), Path(path) / "new"):
             with unprivileged(), pytest.raises(FolderError, match="permission denied"):
-                DataFolder(folder)
+                DataDirectory(folder)
 
 
 @contextmanager
@@ -222,13 +222,13 @@ def unprivileged() -> Iterator[None]:
 def test_a_folder_of_another_format_is_refused(tmp_path: Path) -> None:
     """It is not reported as damaged."""
     (tmp_path / "identity.json").write_text(json.dumps({"format": 1, "identity": {}, "checksum": _checksum({})}))
-    folder = DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
     with pytest.raises(FolderError, match=r"has storage format 1: .* `ringhold upgrade DIR...`"):
         folder.identity()
     folder.close()
 
 
-def test_a_pinned_level_raises_the_format_for_good(folder: DataFolder) -> None:
+def test_a_pinned_level_raises_the_format_for_good(folder: DataDirectory) -> None:
     """Later changes of the identity keep the format, and a format above this release's is refused by name."""
     assert (make(folder).format, folder.pin_level(1).format, folder.pin_level(2).format) == (2, 2, 3)
     folder.pin_level(1)

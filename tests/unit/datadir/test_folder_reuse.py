@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ringhold.node.datadir import folder_reuse
-from ringhold.node.datadir.folder import DataFolder, Identity
-from ringhold.node.datadir.folder_reuse import reuse_folder
+from ringhold.node.datadir.folder import DataDirectory, Identity
+from ringhold.node.datadir.folder_reuse import reuse_directory
 from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.synced_position import POSITION_FILE
 
@@ -19,8 +19,8 @@ class Crash(Exception):
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[DataFolder]:
-    made = DataFolder(tmp_path / "node")
+def folder(tmp_path: Path) -> Iterator[DataDirectory]:
+    made = DataDirectory(tmp_path / "node")
     yield made
     made.close()
 
@@ -35,7 +35,7 @@ class Logged:
         self.events.append((event, figures))
 
 
-def removed_node(folder: DataFolder, rows: str = "rows of the first") -> Identity:
+def removed_node(folder: DataDirectory, rows: str = "rows of the first") -> Identity:
     """Create a node that has joined a cluster, written data, and was removed."""
     folder.open_identity(name="a", cluster="c", engine="sqlite")
     folder.start_generation()
@@ -47,11 +47,11 @@ def removed_node(folder: DataFolder, rows: str = "rows of the first") -> Identit
     return folder.mark_left()
 
 
-def next_node(folder: DataFolder, log: Logged | None = None, engine: str = "sqlite") -> Identity | None:
-    return reuse_folder(folder, log or Logged(), name="a", cluster="c", engine=engine)
+def next_node(folder: DataDirectory, log: Logged | None = None, engine: str = "sqlite") -> Identity | None:
+    return reuse_directory(folder, log or Logged(), name="a", cluster="c", engine=engine)
 
 
-def check_new(folder: DataFolder, former: Identity, rows: str = "rows of the first") -> None:
+def check_new(folder: DataDirectory, former: Identity, rows: str = "rows of the first") -> None:
     """The folder has a new node, and nothing of the old one but its archived engine."""
     fresh = folder.identity()
     assert fresh is not None
@@ -61,7 +61,7 @@ def check_new(folder: DataFolder, former: Identity, rows: str = "rows of the fir
     assert (folder.path / "engine.left-1" / "rows").read_text() == rows
 
 
-def test_the_folder_of_a_member_is_not_changed(folder: DataFolder) -> None:
+def test_the_folder_of_a_member_is_not_changed(folder: DataDirectory) -> None:
     """Neither is a new folder."""
     assert next_node(folder) is None
     folder.open_identity(name="a", cluster="c", engine="sqlite")
@@ -70,7 +70,7 @@ def test_the_folder_of_a_member_is_not_changed(folder: DataFolder) -> None:
     assert folder.identity() == before
 
 
-def test_the_folder_of_a_removed_node_gets_a_new_node(folder: DataFolder) -> None:
+def test_the_folder_of_a_removed_node_gets_a_new_node(folder: DataDirectory) -> None:
     """It has a new id, generation 0 and no cluster. The log event contains the path of the old engine."""
     former = removed_node(folder)
     assert former.left
@@ -86,7 +86,7 @@ def test_the_folder_of_a_removed_node_gets_a_new_node(folder: DataFolder) -> Non
     assert folder.start_generation().generation == 1
 
 
-def test_only_the_last_old_engine_is_kept(folder: DataFolder) -> None:
+def test_only_the_last_old_engine_is_kept(folder: DataDirectory) -> None:
     """Even if several removed nodes had the same generation. Lost engines are deleted, too."""
     removed_node(folder)
     next_node(folder)
@@ -96,7 +96,7 @@ def test_only_the_last_old_engine_is_kept(folder: DataFolder) -> None:
     check_new(folder, second, "rows of the second")
 
 
-def test_a_removed_node_may_have_no_engine(folder: DataFolder) -> None:
+def test_a_removed_node_may_have_no_engine(folder: DataDirectory) -> None:
     """It never joined, or an operator has deleted the engine."""
     folder.open_identity(name="a", cluster="c", engine="sqlite")
     folder.start_generation()
@@ -111,15 +111,15 @@ def test_a_removed_node_may_have_no_engine(folder: DataFolder) -> None:
 STEPS = [
     (Path, "rename"),
     (Path, "unlink"),
-    (folder_reuse, "sync_folder"),
-    (DataFolder, "_store"),
+    (folder_reuse, "sync_directory"),
+    (DataDirectory, "_store"),
 ]
 
 
 @pytest.mark.parametrize("is_done", [False, True], ids=["before", "after"])
 @pytest.mark.parametrize(("owner", "step"), STEPS, ids=[step for _, step in STEPS])
 def test_the_next_start_repeats_interrupted_steps(
-    folder: DataFolder, monkeypatch: pytest.MonkeyPatch, owner: Any, step: str, is_done: bool
+    folder: DataDirectory, monkeypatch: pytest.MonkeyPatch, owner: Any, step: str, is_done: bool
 ) -> None:
     """After a crash before or after any step, the removed node never starts, and its engine is kept."""
     former = removed_node(folder)
@@ -142,7 +142,7 @@ def test_the_next_start_repeats_interrupted_steps(
 
 
 def test_a_crash_while_an_old_engine_is_deleted_keeps_the_newer_one(
-    folder: DataFolder, monkeypatch: pytest.MonkeyPatch
+    folder: DataDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The next start deletes the rest of the older one."""
     removed_node(folder)
@@ -162,7 +162,7 @@ def test_a_crash_while_an_old_engine_is_deleted_keeps_the_newer_one(
     check_new(folder, second, "rows of the second")
 
 
-def test_a_read_only_folder_is_reported(folder: DataFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_folder_is_reported(folder: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node is still marked as removed."""
     removed_node(folder)
 
@@ -177,7 +177,7 @@ def test_a_read_only_folder_is_reported(folder: DataFolder, monkeypatch: pytest.
     assert stored.left
 
 
-def test_a_removed_node_can_not_start(folder: DataFolder) -> None:
+def test_a_removed_node_can_not_start(folder: DataDirectory) -> None:
     """Starting a generation of it is a bug."""
     removed_node(folder)
     with pytest.raises(AssertionError, match="a removed node must not start"):

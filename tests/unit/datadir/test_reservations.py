@@ -8,7 +8,7 @@ import pytest
 from support.devices import small_disk
 
 from ringhold.api.limits import MIB
-from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reservation, Reserve, read_disk_space
+from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reserve, TransferReservation, read_disk_space
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
 from ringhold.node.storage.opening import open_engine
@@ -22,7 +22,7 @@ def reserve_with(free_bytes: int) -> Reserve:
     return reserve
 
 
-def write(reserve: Reserve, reservation: Reservation, size: int) -> None:
+def write(reserve: Reserve, reservation: TransferReservation, size: int) -> None:
     """Write small chunks, and check the device whenever the reserve asks for it."""
     free_bytes = reserve.space.free_bytes
     for _ in range(size // 20):

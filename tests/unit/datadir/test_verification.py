@@ -13,7 +13,7 @@ from support.gossip import member
 from support.ring_nodes import node_records
 
 from ringhold.gossip.core.wire import encode
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.datadir.verification import (
     DAMAGE_FILE,
     EngineOpener,
@@ -64,9 +64,9 @@ class Disk:
     def rows(self) -> Path:
         return self.engine / "rows.rocksdb" if self.kind == "rocksdb" else self.engine / "rows.sqlite"
 
-    def open(self) -> tuple[DataFolder, SequencedEngine]:
+    def open(self) -> tuple[DataDirectory, SequencedEngine]:
         """Start the node until its engine is open. Raises FolderError, EngineFailed."""
-        folder = DataFolder(self.path)
+        folder = DataDirectory(self.path)
         try:
             folder.open_identity(name="a", cluster="c", engine=self.kind, new_node_id=lambda: NODE_ID)
             return folder, EngineOpener(
@@ -88,7 +88,7 @@ class Disk:
     def _log(self, event: str, /, **figures: object) -> None:
         self.logged.append((event, figures))
 
-    def start_and_stop(self, write: Callable[[DataFolder, SequencedEngine], None] | None = None) -> None:
+    def start_and_stop(self, write: Callable[[DataDirectory, SequencedEngine], None] | None = None) -> None:
         """Start the node, call `write`, and stop it in order."""
         folder, engine = self.open()
         if write is not None:
@@ -111,10 +111,10 @@ class Disk:
 
 def member_of(
     topology: Topology, batches: int = BATCHES, formed: bool = True
-) -> Callable[[DataFolder, SequencedEngine], None]:
+) -> Callable[[DataDirectory, SequencedEngine], None]:
     """Writes for a node that belongs to a cluster, knows another member, and has synced some batches."""
 
-    def write(folder: DataFolder, engine: SequencedEngine) -> None:
+    def write(folder: DataDirectory, engine: SequencedEngine) -> None:
         batch = WriteBatch({TOPOLOGY_KEY: add_checksum(topology.to_json())})
         if len(topology.nodes) > 1:
             batch.put(member_key("n0001"), add_checksum(encode(member("n0001"))))
@@ -127,7 +127,7 @@ def member_of(
     return write
 
 
-def check_node_id(folder: DataFolder, node_id: str) -> None:
+def check_node_id(folder: DataDirectory, node_id: str) -> None:
     identity = folder.identity()
     assert identity is not None
     assert identity.node_id == node_id
@@ -342,7 +342,7 @@ def test_a_recovery_can_accept_an_incomplete_engine(disk: Disk) -> None:
         disk.start_and_stop(member_of(CLUSTER))
         crash(disk)
         damage(disk)
-        folder = DataFolder(disk.path)
+        folder = DataDirectory(disk.path)
         engine = open_engine(disk.kind, disk.engine)
         has_last = engine.get(LAST) is not None
         batch = WriteBatch()
@@ -360,7 +360,7 @@ def test_an_engine_gets_a_new_id_if_others_know_a_later_generation(disk: Disk) -
     """Its position is then higher than any that the other nodes know."""
     disk.start_and_stop()
     before = read_position_file(disk.path / POSITION_FILE).position
-    folder = DataFolder(disk.path)
+    folder = DataDirectory(disk.path)
     identity = folder.start_generation(above=8)
     opening = EngineOpener(
         folder, identity, ["b:2"], partial(open_engine, disk.kind), lambda count: 5, disk._log, needs_new_engine_id=True
@@ -393,7 +393,7 @@ def start_until_adopted(disk: Disk) -> None:
         end(folder, engine)
 
 
-def end(folder: DataFolder, engine: Engine) -> None:
+def end(folder: DataDirectory, engine: Engine) -> None:
     engine.close()
     folder.close()
 
@@ -456,7 +456,7 @@ def test_an_interrupted_replacement_is_completed(disk: Disk, monkeypatch: pytest
                 patch.setattr(EngineOpener, "_create_position_file", die)
             case "create engine":
                 patch.setattr(EngineOpener, "_create_rebuilt_engine", die)
-        folder = DataFolder(disk.path)
+        folder = DataDirectory(disk.path)
         identity = folder.identity()
         assert identity is not None
         opening = EngineOpener(folder, identity, ["b:2"], partial(open_engine, disk.kind), lambda count: 5, disk._log)
@@ -501,7 +501,7 @@ def test_a_damaged_slot_of_the_position_file_is_repaired(disk: Disk) -> None:
 
 def test_damage_found_by_a_running_node_is_recorded(disk: Disk) -> None:
     """The next start replaces the engine, even if it can be opened. Other failures are not recorded."""
-    folder = DataFolder(disk.path)
+    folder = DataDirectory(disk.path)
     engine = MemoryEngine()
     write_damage_note(folder, engine)
     engine.fail_next_read = EngineFailed("EIO")

@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ringhold.node.scrub.differences import Difference
-from ringhold.node.server.metrics.metrics import copy_metrics
+from ringhold.node.server.metrics.metrics import transfer_metrics
 from ringhold.node.snapshots.installation import HoldReason
 
 RUNBOOK = "docs/operate/troubleshoot.md"
@@ -71,7 +71,7 @@ async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     queries += (ROOT / RUNBOOK).read_text()
     served = {f"ringhold_{name.partition('{')[0]}" for name in series}
     copy = CopyState(is_running=True, remaining_s=1, is_stalled=True)  # its series begin with it, too
-    served |= {family.name for family in copy_metrics([copy]) if family.series}
+    served |= {family.name for family in transfer_metrics([copy]) if family.series}
     assert set(re.findall(r"(?<![:\w])ringhold_\w+", queries)) - served == {ONLY_WITH_TLS}
     reasons = {reason for listed in re.findall(r'reason[=!~]+"(.+?)"', queries) for reason in listed.split("|")}
     assert "NO_PEERS" in reasons

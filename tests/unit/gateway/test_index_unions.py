@@ -23,7 +23,7 @@ from ringhold.node.reading import merged_ranges
 from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
 from ringhold.node.reading.filtered_queries import filtered_query
 from ringhold.node.reading.united_indexes import BranchOrder, read_as_one
-from ringhold.node.statemachine.query_spec import Branch, CountProgress, PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.statemachine.query_spec import CountProgress, IndexBranch, PageLimits, QuerySpec, RecordTest, Source
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after, make_pair
 from ringhold.node.storage.memory import MemoryEngine, WriteBatch
 
@@ -167,7 +167,7 @@ def test_indexes_of_different_forms_merge_into_one_order(sign):
 
 @pytest.mark.parametrize("is_compound", [False, True])
 def test_any_position_divides_the_entries_of_a_branch_as_it_divides_their_pairs(is_compound):
-    order = BranchOrder(Branch("i", [], is_compound), b"\x02", 1)
+    order = BranchOrder(IndexBranch("i", [], is_compound), b"\x02", 1)
     values = [b"", b"\0", b"\1", b"\2", b"\0\0", b"\2\0"]
     if is_compound:
         rests = [make_pair(join_fields([each, b"\2"]), b"\2")[1:] for each in (None, *values)]

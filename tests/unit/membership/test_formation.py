@@ -11,7 +11,7 @@ from ringhold.node.membership.formation import (
     CreateCluster,
     FormationState,
     JoinCluster,
-    Wait,
+    WaitForCluster,
     decide,
     hash_of_seeds,
 )
@@ -47,7 +47,7 @@ def test_the_first_seed_creates_the_cluster() -> None:
 def test_other_nodes_wait_for_the_first_seed() -> None:
     """Even if all expected nodes have answered."""
     decision = decide(B, "a:2", ALL)
-    assert isinstance(decision, Wait)
+    assert isinstance(decision, WaitForCluster)
     assert "a:2" in decision.reason
 
 
@@ -80,14 +80,16 @@ def test_nodes_with_different_settings_create_no_cluster() -> None:
     }
     for flag, other in changes.items():
         decision = decide(A, "a:2", {**ALL, "c:2": other})
-        assert decision == Wait(f"settings that must be equal on all nodes differ from this node's (c: {flag})")
+        assert decision == WaitForCluster(
+            f"settings that must be equal on all nodes differ from this node's (c: {flag})"
+        )
 
 
 def test_all_differences_are_reported_at_once() -> None:
     """Sorted by the names of the nodes."""
     answers = {"a:2": A, "b:2": replace(B, replication_factor=1), "c:2": replace(C, partitions=2, replication_factor=5)}
     decision = decide(A, "a:2", answers)
-    assert isinstance(decision, Wait)
+    assert isinstance(decision, WaitForCluster)
     assert "(b: --replication-factor; c: --partitions, --replication-factor)" in decision.reason
 
 
@@ -101,22 +103,22 @@ def test_settings_of_joining_nodes_are_not_compared() -> None:
 def test_a_node_reports_how_many_nodes_are_missing() -> None:
     """And which ones have answered."""
     decision = decide(A, "a:2", {"a:2": A, "b:2": B})
-    assert decision == Wait("1 of 3 nodes have not answered yet (so far: b)")
+    assert decision == WaitForCluster("1 of 3 nodes have not answered yet (so far: b)")
 
 
 def test_more_nodes_than_expected_create_no_cluster() -> None:
     """It is not known which of them belong to the cluster."""
-    assert isinstance(decide(A, "a:2", {**ALL, "d:2": empty("d")}), Wait)
+    assert isinstance(decide(A, "a:2", {**ALL, "d:2": empty("d")}), WaitForCluster)
 
 
 def test_nodes_with_the_same_name_create_no_cluster() -> None:
     """Names are unique within a cluster."""
-    assert isinstance(decide(A, "a:2", {**ALL, "c:2": replace(C, node=replace(C.node, name="b"))}), Wait)
+    assert isinstance(decide(A, "a:2", {**ALL, "c:2": replace(C, node=replace(C.node, name="b"))}), WaitForCluster)
 
 
 def test_a_node_without_bootstrap_expect_only_joins() -> None:
     """It waits for a cluster to join."""
-    assert isinstance(decide(replace(A, bootstrap_expect=0), "a:2", ALL), Wait)
+    assert isinstance(decide(replace(A, bootstrap_expect=0), "a:2", ALL), WaitForCluster)
 
 
 def test_the_encoding_of_a_state_is_reversible() -> None:
@@ -136,8 +138,10 @@ def test_the_processes_of_a_machine_count_once() -> None:
     """One machine with three processes creates no cluster. Three machines create it with all their processes."""
     first = replace(A, processes=3, feature_level_max=3)
     further = {name: replace(empty(name), bootstrap_expect=0) for name in ("a~2", "a~3")}
-    assert isinstance(decide(first, "a:2", {"a:2": first, **further}), Wait)
+    assert isinstance(decide(first, "a:2", {"a:2": first, **further}), WaitForCluster)
     founders = {"a:2": first, "b:2": replace(B, feature_level_max=3), "c:2": replace(C, feature_level_max=3)}
-    assert decide(first, "a:2", founders) == Wait("processes of the founding machines have not answered yet: a~2, a~3")
+    assert decide(first, "a:2", founders) == WaitForCluster(
+        "processes of the founding machines have not answered yet: a~2, a~3"
+    )
     assert decide(first, "a:2", founders | further) == CreateCluster([*founders.values(), *further.values()])
     assert decide(first, "a:2", {**ALL, "a:2": first, **further}) == CreateCluster([first, B, C])  # earlier releases

@@ -12,8 +12,8 @@ from ringhold.api.cli.errors import UsageError
 from ringhold.api.limits import MIB
 from ringhold.node.cli.doctor.machine import check_processes
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.folder import DataFolder
-from ringhold.node.datadir.process_folders import member_folders, process_folder
+from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.process_folders import member_directories, process_directory
 from ringhold.node.process.division import DivisionRefused, count_processes, process_config, usable_cores
 
 
@@ -27,7 +27,7 @@ def machine(folder: Path, options: str, memory_mib: int = 4_096) -> NodeConfig:
 
 
 def add_member(data_dir: Path, number: int, *, has_left: bool = False) -> None:
-    folder = DataFolder(process_folder(data_dir, number))
+    folder = DataDirectory(process_directory(data_dir, number))
     folder.open_identity(name=f"a~{number}", cluster="ringhold", engine="sqlite")
     folder.save_cluster("id", formed=True)
     if has_left:
@@ -78,7 +78,7 @@ def test_auto_fits_the_memory_but_keeps_replicas(tmp_path: Path) -> None:
     add_member(tmp_path, 3)
     add_member(tmp_path, 4, has_left=True)
     assert count_processes(machine(tmp_path, "--processes auto", 1_023)) == 3
-    assert member_folders(tmp_path) == [tmp_path / "process-3"]
+    assert member_directories(tmp_path) == [tmp_path / "process-3"]
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from support.fake_kubernetes import FakeKubernetes, body, fake_kubernetes, statu
 from support.ring_nodes import node_record
 
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.own_records.topology_store import TOPOLOGY_KEY
 from ringhold.node.process.pod import (
     MISSING_CHECKS_MIN,
@@ -115,7 +115,7 @@ async def test_a_pod_scales_its_stateful_set_to_the_cluster(fake: FakeKubernetes
 
 async def test_an_old_engine_is_deleted_once_the_new_node_has_caught_up(tmp_path: Path) -> None:
     """Until then an operator may need it."""
-    folder, old = DataFolder(tmp_path / "data"), tmp_path / "data" / "engine.left-3"
+    folder, old = DataDirectory(tmp_path / "data"), tmp_path / "data" / "engine.left-3"
     old.mkdir()
     reasons = ["", "starting"]
 

@@ -6,7 +6,7 @@ import pytest
 
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
-from ringhold.node.datadir.folder import DataFolder, Identity
+from ringhold.node.datadir.folder import DataDirectory, Identity
 from ringhold.node.process.environment import node_settings
 from ringhold.node.process.startup import open_cluster_secrets, start_generation
 from ringhold.node.process.stopping import stop_policy
@@ -42,7 +42,7 @@ async def test_on_sigterm_selects_the_stop_policy() -> None:
 
 def test_the_folder_of_a_decommissioned_node_gets_a_new_node(tmp_path: Path) -> None:
     """It has another id, the same name and generation 1. Later starts continue with this node."""
-    folder = DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
     config = NodeConfig(data_dir=tmp_path, name="a")
     former = start_generation(folder, config, above_generation=0)
     folder.save_cluster("c-1", formed=True)

@@ -10,10 +10,10 @@ import pytest
 from support.stopped_nodes import ENTRIES, GROUP, NEW, OLD, change, entry_at, known_topology, make_node, write_to
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ringhold.node.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
-from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableFolder, inspect_node, open_stopped_node
+from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
 from ringhold.node.quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ringhold.node.quorum_recovery.reports import ReplicaHealth
@@ -72,7 +72,7 @@ def test_a_plan_can_be_applied_again(tmp_path: Path, engine_kind: str) -> None:
     apply_to(path, plan)
     after = (path / "identity.json").read_bytes()
     (path / "identity.json").write_bytes(before)
-    with open_stopped_node(path) as node, pytest.raises(UnusableFolder, match="apply its plan again"):
+    with open_stopped_node(path) as node, pytest.raises(UnusableDirectory, match="apply its plan again"):
         inspect_node(node)
     for _ in range(2):
         apply_to(path, plan)
@@ -83,12 +83,12 @@ def test_an_outdated_plan_is_refused(tmp_path: Path, engine_kind: str) -> None:
     """A node is not changed if it has run, or its engine has changed, since it was inspected."""
     started, written = (make_node(tmp_path / name, engine_kind) for name in ("started", "written"))
     plans = [make_plan([started]), make_plan([written])]
-    folder = DataFolder(started)
+    folder = DataDirectory(started)
     folder.start_generation()
     folder.close()
     change(written, engine_kind, keyspace.log_key(GROUP, ENTRIES + 1), add_checksum(entry_at(ENTRIES + 1)))
     for path, plan in zip((started, written), plans, strict=True):
-        with pytest.raises(UnusableFolder, match="has changed since the plan was made"):
+        with pytest.raises(UnusableDirectory, match="has changed since the plan was made"):
             apply_to(path, plan)
         with open_stopped_node(path) as node:
             assert node.topology.cluster_id == OLD
@@ -97,49 +97,49 @@ def test_an_outdated_plan_is_refused(tmp_path: Path, engine_kind: str) -> None:
 def test_a_plan_for_another_node_or_cluster_is_refused(tmp_path: Path) -> None:
     """The folder is not changed."""
     one, other = make_node(tmp_path / "a", "sqlite"), make_node(tmp_path / "b", "sqlite", "b")
-    with pytest.raises(UnusableFolder, match="the plan does not include name-b"):
+    with pytest.raises(UnusableDirectory, match="the plan does not include name-b"):
         apply_to(other, make_plan([one]))
     other_cluster = make_plan([one], "first-id")
     apply_to(one, make_plan([one]))
-    with pytest.raises(UnusableFolder, match="the plan is for another cluster"):
+    with pytest.raises(UnusableDirectory, match="the plan is for another cluster"):
         apply_to(one, other_cluster)
 
 
 def test_unusable_folders_are_refused(tmp_path: Path) -> None:
     """A missing folder, one that is in use, one without an engine, and one of a node without a cluster."""
     with (
-        pytest.raises(UnusableFolder, match="is not the data directory of a node"),
+        pytest.raises(UnusableDirectory, match="is not the data directory of a node"),
         open_stopped_node(tmp_path / "absent"),
     ):
         pass
     assert not (tmp_path / "absent").exists()
     used = make_node(tmp_path / "used", "sqlite")
-    holder = DataFolder(used)
+    holder = DataDirectory(used)
     with (
-        pytest.raises(UnusableFolder, match=r"is in use by process .* stop all nodes of the cluster first"),
+        pytest.raises(UnusableDirectory, match=r"is in use by process .* stop all nodes of the cluster first"),
         open_stopped_node(used),
     ):
         pass
     holder.close()
     for file in (used / "engine").iterdir():
         file.unlink()
-    with pytest.raises(UnusableFolder, match="The node has no data left"), open_stopped_node(used):
+    with pytest.raises(UnusableDirectory, match="The node has no data left"), open_stopped_node(used):
         pass
-    new = DataFolder(tmp_path / "new")
+    new = DataDirectory(tmp_path / "new")
     new.open_identity(name="n", cluster="c", engine="sqlite")
     new.close()
-    with pytest.raises(UnusableFolder, match="has never joined a cluster"), open_stopped_node(tmp_path / "new"):
+    with pytest.raises(UnusableDirectory, match="has never joined a cluster"), open_stopped_node(tmp_path / "new"):
         pass
 
 
 def test_a_decommissioned_node_is_refused(tmp_path: Path, engine_kind: str) -> None:
     """Its data was moved to other nodes and has changed there."""
     path = make_node(tmp_path / "left", engine_kind)
-    folder = DataFolder(path)
+    folder = DataDirectory(path)
     folder.mark_left()
     folder.close()
     with (
-        pytest.raises(UnusableFolder, match=r"was removed from its cluster, so its data is outdated"),
+        pytest.raises(UnusableDirectory, match=r"was removed from its cluster, so its data is outdated"),
         open_stopped_node(path),
     ):
         pass

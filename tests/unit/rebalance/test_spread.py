@@ -9,7 +9,7 @@ import pytest
 from support.ring_nodes import node_record
 
 from ringhold.node.raft.configuration import VoterChange
-from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningCopies, next_steps
+from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningTransfers, next_steps
 from ringhold.node.replication.spread import Spread
 from ringhold.ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.ring.placement import initial_topology
@@ -106,5 +106,5 @@ def test_below_the_feature_level_voters_change_one_at_a_time() -> None:
 def test_waiting_learners_do_not_hold_up_other_copies() -> None:
     copying = Placement(1, "b1", 1, True, ("a1", "b1", "c1"), ("a2",))
     waiting = replace(copying, waiting_learners=frozenset({"a2"}))
-    assert not RunningCopies([copying] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
-    assert RunningCopies([waiting] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
+    assert not RunningTransfers([copying] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
+    assert RunningTransfers([waiting] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")

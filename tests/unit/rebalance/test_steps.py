@@ -14,7 +14,7 @@ from ringhold.node.rebalance.steps import (
     MembershipStep,
     Placement,
     RemoveMember,
-    RunningCopies,
+    RunningTransfers,
     next_step,
     next_steps,
     settled_members,
@@ -66,7 +66,7 @@ def remove(node: str, leader: str = "b") -> RemoveMember:
 )
 def test_next_step(placement: Placement, dead: str, step: MembershipStep | None) -> None:
     """Extra learners are removed first, then a voter is added before one is removed. Of these the leader goes last."""
-    assert next_step(TARGETS, placement, lambda node: node not in dead, RunningCopies([]), partial(Host, "")) == step
+    assert next_step(TARGETS, placement, lambda node: node not in dead, RunningTransfers([]), partial(Host, "")) == step
 
 
 def topology_of(targets: tuple[tuple[str, ...], ...]) -> Topology:

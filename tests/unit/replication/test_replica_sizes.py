@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.replication.replica_sizes import REPORTED_BYTES_S, SAMPLED_RANGES_MAX, RecordSample, ReplicaSizes
+from ringhold.node.replication.replica_sizes import REPORTED_BYTES_S, SAMPLED_RANGES_MAX, ReplicaSizes, SizeSample
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.statemachine.encoding import ROW, ROW_HEAD_BYTES, encode_content
 from ringhold.node.statemachine.records import record_bytes
@@ -57,7 +57,7 @@ def store(engine: Engine, collections: Iterable[Collection]) -> GroupState:
 def test_the_estimate_covers_the_files(kind: str, collections: list[Collection], tmp_path: Path) -> None:
     engine = open_engine(kind, tmp_path)
     engine.allow_format(4)
-    sample = RecordSample(store(engine, collections))
+    sample = SizeSample(store(engine, collections))
     for rows, weight in sample_rows(engine, *kind_range(Kind.ROW, 1), ranges_max=SAMPLED_RANGES_MAX):
         for key, stored in rows:
             sample.add(key, stored, weight)

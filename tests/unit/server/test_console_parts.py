@@ -22,14 +22,14 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.health_advice import HEALTH_ADVICE
 from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
-from ringhold.node.server.console.front import ConsoleFront
+from ringhold.node.server.console.front import ConsoleOnDemand
 from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import shown_cluster
 from ringhold.node.server.console.pages.prefixes import prefix_tree
 from ringhold.node.server.console.rendering import Templates, static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
-from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key, typed_value
+from ringhold.node.server.console.texts import editable_value, edited_value, key_in_form, key_text, typed_value
 from ringhold.node.server.http_connections import serving_http
 from ringhold.node.usage.service import unfinished_error
 from ringhold.ring.access import (
@@ -130,7 +130,7 @@ def test_ended_sessions_take_no_room_from_users_and_tokens() -> None:
 @example("\xa0\\".encode())
 def test_any_bytes_return_from_a_form(content: bytes) -> None:
     """As a key in one line, and as a value whose line ends the browser replaces."""
-    assert typed_key(key_text(content)) == content
+    assert key_in_form(key_text(content)) == content
     assert not re.search(r"[\0-\x1f]", key_text(content))
     notation, text = finished(editable_value(content))
     assert finished(edited_value(notation, typed_value(notation, re.sub(r"\r\n?|\n", "\r\n", text)))) == content
@@ -163,8 +163,8 @@ def test_thousands_of_partitions_make_no_larger_picture() -> None:
 async def test_without_users_it_checks_names_and_certificates_and_edits_at_level_1() -> None:
     """A public name may be one that an attacker points at the node. No request keeps a part of the limits."""
     async with rest_node() as node:
-        strict = ConsoleFront(console_context(node.calls, "", needs_certificate=True), node.api.handle)
-        front = ConsoleFront(console_context(node.calls, ""), node.api.handle)
+        strict = ConsoleOnDemand(console_context(node.calls, "", needs_certificate=True), node.api.handle)
+        front = ConsoleOnDemand(console_context(node.calls, ""), node.api.handle)
         listener = socket.create_server(("127.0.0.1", 0))
         node.port = listener.getsockname()[1]
 

@@ -14,7 +14,7 @@ from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.peers.transport import PeerAddress, SessionEnded
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.live_copy import LiveTransfer
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
@@ -37,7 +37,7 @@ class OneCopy:
         engine = MemoryEngine()
         state = GroupState(configuration=initial_configuration(["b"]).encode())
         engine.write(WriteBatch({keyspace.state_key(1): add_checksum(state.SerializeToString()), **rows}))
-        self.copy = LiveCopy(copy_id=1, group=1, reader=engine)
+        self.copy = LiveTransfer(copy_id=1, group=1, reader=engine)
         self.chunks = 0
         self.is_sending = False
 

@@ -20,7 +20,7 @@ from ringhold.node.replication.pending import NotLeader
 from ringhold.node.snapshots import brake, changed_keys, chunks
 from ringhold.node.snapshots.chunks import snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.live_copy import LiveTransfer
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
@@ -73,7 +73,7 @@ def test_the_target_has_the_rows_of_the_state_in_the_last_chunk(steps):
         rows_by_index.append(rows_of(source))
 
     write(WriteBatch(dict.fromkeys(ALL_KEYS, add_checksum(b"0"))))
-    copy = LiveCopy(copy_id=1, group=1, reader=source)
+    copy = LiveTransfer(copy_id=1, group=1, reader=source)
     for step in ["cut", "receive", *steps, *["cut", "receive"] * 200]:
         if isinstance(step, WriteBatch):
             write(step)
@@ -275,7 +275,7 @@ def test_the_walk_gets_the_half_of_the_stream_that_writers_leave(sizes, monkeypa
     monkeypatch.setattr(changed_keys, "RECENT_BYTES_MAX", 150)
     keys, engine = [keyspace.row_key(1, b"%03d" % number) for number in range(100)], MemoryEngine()
     engine.write(WriteBatch(dict.fromkeys(keys, add_checksum(bytes(400)))))
-    copy, lead = LiveCopy(copy_id=1, group=1, reader=engine), 0.0
+    copy, lead = LiveTransfer(copy_id=1, group=1, reader=engine), 0.0
     for _ in range(220):
         if copy.next_chunk().is_last:
             return

@@ -19,7 +19,7 @@ from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
 from ringhold.node.snapshots import source as snapshot_source
 from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.live_copy import LiveTransfer
 from ringhold.node.snapshots.table_receiver import TableReceiver
 from ringhold.node.snapshots.table_walk import TableWalk
 from ringhold.node.storage.checksums import add_checksum
@@ -50,7 +50,7 @@ async def copy_under_writes(rng):
     tables = TableWalk(
         tables=MemoryTables(source, rng, 0.1), may_begin=lambda: True, now=count(step=0.25).__next__, report_failure=str
     )
-    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
     receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
     rows_by_index, in_transit = [], []
 
@@ -123,7 +123,7 @@ def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
     tables = TableWalk(
         tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
     )
-    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
     for now in range(60):
         while copy.prepare():
@@ -147,7 +147,7 @@ def test_an_unused_export_is_abandoned(monkeypatch):
     tables = TableWalk(
         tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
     )
-    copy = LiveCopy(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
     for now in range(200):
         copy.check_export(has_room=True)

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from ringhold.node.storage.memory import ColdDisk, MemoryEngine
-from ringhold.node.storage.warming import Warming
+from ringhold.node.storage.warming import ColdReadDetector
 
 KEYS = [b"%d" % number for number in range(20)]
 
@@ -21,4 +21,4 @@ def test_slow_reads_of_cached_rows_start_no_prefetching(is_cached, is_counted, i
         engine.get_many(KEYS)
     if not is_counted:
         engine.disk_reads = lambda: None
-    assert bool(Warming(engine=engine, now=count().__next__).cold_keys(KEYS)) == is_cold
+    assert bool(ColdReadDetector(engine=engine, now=count().__next__).cold_keys(KEYS)) == is_cold

@@ -12,7 +12,7 @@ from support import engine_writer
 from support.engine_writer import ExpectedRows, all_rows, last_batch_number, small_engine
 from support.skips import skip_without
 
-from ringhold.node.datadir.folder import DataFolder
+from ringhold.node.datadir.folder import DataDirectory
 from ringhold.node.storage.engine import Engine, EngineFull, WriteBatch
 from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.opening import ENGINES, open_engine
@@ -72,7 +72,7 @@ def test_engine_stays_failed_after_a_full_device(kind: str, tmp_path: Path) -> N
 def test_identity_on_a_full_device(tmp_path: Path) -> None:
     """The error says that the device is full, and the previous identity remains."""
     with mounted(tmp_path / "device", "size=64k") as device:
-        folder = DataFolder(device / "node")
+        folder = DataDirectory(device / "node")
         before = folder.open_identity(name="a", cluster="c", engine="sqlite")
         fill(device / "ballast")
         with pytest.raises(FolderError, match="no space is left"):
@@ -101,6 +101,6 @@ def test_read_only_device(kind: str, tmp_path: Path) -> None:
     """Neither the data folder nor an engine can be opened, and the error has one sentence."""
     with mounted(tmp_path / "device", "ro,size=1m") as device:
         with pytest.raises(FolderError, match="it is read-only"):
-            DataFolder(device)
+            DataDirectory(device)
         with pytest.raises(FolderError, match="it is read-only"):
             open_engine(kind, device / "engine")

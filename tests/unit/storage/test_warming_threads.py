@@ -11,7 +11,7 @@ from ringhold.node.storage.engine import EngineFailed, WriteBatch
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.sqlite.connections import SqliteReader
 from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.warming_threads import THREADS, WarmingThreads
+from ringhold.node.storage.warming_threads import THREADS, PrefetchThreads
 
 KEYS = [b"%d" % number for number in range(4 * THREADS)]
 
@@ -28,7 +28,7 @@ def patient(monkeypatch):
 async def test_reads_overlap():
     """No read ends before all threads are in one."""
     barrier, arrivals = threading.Barrier(THREADS, timeout=20), []
-    with closing(WarmingThreads(lambda _: arrivals.append(barrier.wait()))) as threads:
+    with closing(PrefetchThreads(lambda _: arrivals.append(barrier.wait()))) as threads:
         await threads.warm(KEYS, None, 1)
     assert len(arrivals) == len(KEYS)
 
@@ -51,7 +51,7 @@ async def test_nobody_waits_for_a_hung_disk(monkeypatch):
     """The keys of a caller who has left are dropped."""
     monkeypatch.setattr(warming_threads, "STALL_S_MAX", 0.01)
     has_recovered, ended = threading.Event(), []
-    with closing(WarmingThreads(lambda _: ended.append(has_recovered.wait(20)))) as threads:
+    with closing(PrefetchThreads(lambda _: ended.append(has_recovered.wait(20)))) as threads:
         await threads.warm(KEYS, None, 1)
         assert not ended
         has_recovered.set()

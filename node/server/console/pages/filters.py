@@ -9,7 +9,7 @@ from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import queries_pb2
 from ..texts import key_text
 from ..visit import PageRoute, RenderedPage, Visit, page
-from .tables import ROWS_MAX, asked_of, table_of
+from .tables import ROWS_MAX, query_fields_of, table_of
 
 COUNTED_PAGES_MAX = 40
 """A page of a count covers tens of thousands of records. After this many pages, the count is a lower bound."""
@@ -69,7 +69,7 @@ async def matches(visit: Visit) -> RenderedPage:
         answer=answer,
         count=count,
         table=await table_of(visit, ((record.key, record) for record in answer.records)),
-        asked=asked_of(visit),
+        asked=query_fields_of(visit),
         previous_page=token_text(answer.previous_page_token),
         next_page=token_text(answer.next_page_token),
     )
@@ -87,7 +87,7 @@ async def find(visit: Visit) -> RenderedPage:
     if visit.error.reason == Reason.INDEX_NEEDED:
         needed_fields = json.loads(visit.error.details.get("fields", "[]"))
         visit.error = error_for(Reason.INDEX_NEEDED, visit.error.message.replace("give allow_scan", "allow a scan"))
-    return page("filter", answer=None, asked=asked_of(visit), needed_fields=", ".join(needed_fields))
+    return page("filter", answer=None, asked=query_fields_of(visit), needed_fields=", ".join(needed_fields))
 
 
 ROUTES: Final = (PageRoute("GET", "filter", find),)

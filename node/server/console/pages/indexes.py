@@ -20,7 +20,7 @@ from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ...rest.problems import malformed
 from ...rest.values import typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page
-from .tables import ROWS_MAX, asked_of, table_of
+from .tables import ROWS_MAX, query_fields_of, table_of
 
 CONDITIONS_MAX = 32
 
@@ -89,7 +89,7 @@ async def find(visit: Visit) -> RenderedPage:
     # A box stays while it is filled, also after a change of the index: no condition may apply unseen.
     filled = [number for number in range(1, FIELDS_MAX + 1) if visit.text(f"field{number}")]
     boxes = max([len(fields) if len(fields) > 1 else 0, *filled])
-    form = {"declared": declared, "fields": fields, "boxes": boxes, "types": TypeName, "asked": asked_of(visit)}
+    form = {"declared": declared, "fields": fields, "boxes": boxes, "types": TypeName, "asked": query_fields_of(visit)}
     if visit.text("index"):
         with visit.showing_errors():
             answer = await visit.run(query_in_form(visit))

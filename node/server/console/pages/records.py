@@ -30,7 +30,7 @@ from ..texts import (
 )
 from ..visit import PageRoute, RenderedPage, Visit, link, page
 from .prefixes import prefix_tree
-from .tables import ROWS_MAX, asked_of, table_of
+from .tables import ROWS_MAX, query_fields_of, table_of
 
 ENTRIES_SHOWN_MAX = 64
 
@@ -45,7 +45,7 @@ async def scan(visit: Visit) -> RenderedPage:
             "records",
             table=await table_of(visit, ((record.key, record) for record in records)),
             tree=await prefix_tree(visit) if visit.text("tree") else None,
-            asked=asked_of(visit),
+            asked=query_fields_of(visit),
             previous_page=token_text(previous_token),
             next_page=token_text(next_token),
         )

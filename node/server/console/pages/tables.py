@@ -20,6 +20,6 @@ async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) 
     return await with_pauses(record_table(records, names))
 
 
-def asked_of(visit: Visit) -> dict[str, str]:
+def query_fields_of(visit: Visit) -> dict[str, str]:
     """The form fields that define the query, without those for paging. They make the link to its first page."""
     return {name: text for name, text in visit.fields.items() if name not in ("page", "back", "done", "age", "count")}
