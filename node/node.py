@@ -27,6 +27,7 @@ from .admin.quota_commands import QuotaCommands
 from .admin.quota_sums import QuotaSums
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
+from .datadir.directory import format_of_level
 from .datadir.disk_space import (
     CompactionsPaused,
     Device,
@@ -35,7 +36,6 @@ from .datadir.disk_space import (
     DiskSpaceEvent,
     DiskSpaceMonitor,
 )
-from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .indexes.build_quotas import BuildQuotas
 from .indexes.claim_audit import ClaimAudit
@@ -43,7 +43,7 @@ from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership, PeerDeparted
 from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
-from .own_records.saved_tallies import load_usage_counters
+from .own_records.saved_usage import load_usage_counters
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.bandwidth import serve_padding
 from .peers.dial_log import DialLog

@@ -47,7 +47,7 @@ from .contents import (
     encode_chunk,
 )
 from .continuous.series import PointFile, newest_point_after, newest_points
-from .continuous.whole_instants import begin_whole_snapshot, is_of_standby
+from .continuous.standby_snapshots import begin_whole_snapshot, is_of_standby
 from .destination import BackupDestination, BackupFiles
 from .errors import (
     BackupDamaged,
@@ -60,9 +60,9 @@ from .errors import (
     RestoreUnfinished,
     WrongBackupKey,
 )
-from .instants import LEASE_S, LeasedSnapshot, begin_snapshot, records_in_page
 from .origins import continued_origin
 from .restored_quotas import present_quotas
+from .snapshots import LEASE_S, LeasedSnapshot, begin_snapshot, records_in_page
 from .workers import BackupEvents, SegmentWorkers
 
 CHUNK_BYTES = 1 * MIB

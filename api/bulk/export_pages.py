@@ -47,8 +47,8 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
 
 def snapshot_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
     """The `segment_pages` with start <= key < end from the snapshot of `position`, or from a new one."""
-    from ..backup.continuous.whole_instants import begin_whole_snapshot
-    from ..backup.instants import LeasedSnapshot, records_in_page
+    from ..backup.continuous.standby_snapshots import begin_whole_snapshot
+    from ..backup.snapshots import LeasedSnapshot, records_in_page
 
     position.instant = position.instant or begin_whole_snapshot(client).instant
     instant = LeasedSnapshot(client, position.instant)

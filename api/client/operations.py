@@ -420,7 +420,7 @@ def checked_ttl_ms(ttl: Duration) -> int:
     ttl_ms = to_ttl_ms(ttl)
     year_ms = 366 * 86_400_000
     if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms:
-        from .._internal.program_warnings import warn_application  # an application without warnings starts faster
+        from .._internal.application_warnings import warn_application  # an application without warnings starts faster
 
         warn_application("ttl looks like a Unix time, so the record expires in decades: pass the seconds from now")
     return ttl_ms

@@ -224,7 +224,7 @@ class TransactionResult(Generic[Value]):
 
     def __bool__(self) -> bool:
         if not self.succeeded:
-            from .._internal.program_warnings import warn_application  # a program without warnings starts faster
+            from .._internal.application_warnings import warn_application  # a program without warnings starts faster
 
             warn_application("a TransactionResult is true even if a comparison failed: test its `succeeded`")
         return True

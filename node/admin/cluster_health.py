@@ -28,8 +28,8 @@ from ..rebalance.healer import encode_healing
 from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
-from .copy_status import encode_transfer, reported_transfers, stall_text
 from .hot_spots import hot_spot_problems
+from .transfer_status import encode_transfer, reported_transfers, stall_text
 
 NAMES_SHOWN_MAX = 8
 """A message lists this many names or numbers, and only counts the others."""

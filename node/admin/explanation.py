@@ -9,7 +9,7 @@ from ..router.leader_cache import LeaderCache
 from ..router.router import Router
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from ..statemachine.stored_names import public_name
-from .copy_status import node_name
+from .transfer_status import node_name
 
 
 class KeyExplainer:

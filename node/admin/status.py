@@ -21,7 +21,7 @@ from ..router.scatter import ask_nodes
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health
-from .copy_status import encode_transfer, node_name
+from .transfer_status import encode_transfer, node_name
 from .waiting_transactions import encode_transactions
 
 DESCRIBE_S_MAX = 1.0

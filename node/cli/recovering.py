@@ -17,7 +17,7 @@ from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
 from ...ring.topology import group_of_partition
-from ..datadir.process_folders import member_directories
+from ..datadir.process_directories import member_directories
 from ..quorum_recovery.application import apply_plan, is_plan_pending
 from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
 from ..quorum_recovery.inspection import StoppedNode, UnusableDirectory, open_stopped_node
@@ -26,8 +26,8 @@ from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..quorum_recovery.reports import NodeReport
 from ..quorum_recovery.salvage import is_whole, salvaged_records
 from ..quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
+from ..storage.directory_lock import FolderError
 from ..storage.engine import EngineFailed
-from ..storage.folder_lock import FolderError
 from ..storage.keyspace import Kind, kind_range
 
 STYLES = {

@@ -26,9 +26,15 @@ from ...api.cli.output import (
     tab_separated,
 )
 from ...api.cli.progress import progress_bar
-from ..datadir.process_folders import further_members, process_directory
+from ..datadir.process_directories import further_members, process_directory
 from ..runtime.descriptors import limit_descriptors
-from ..upgrade.folders import UpgradeDirectory, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
+from ..upgrade.directories import (
+    UpgradeDirectory,
+    exchange_files,
+    is_exchange_due,
+    lock_for_exchange,
+    restore_old_files,
+)
 from ..upgrade.old_nodes import open_old_cluster
 from ..upgrade.planning import check_free_space, plan_upgrade
 from ..upgrade.writing import verify_new_files, write_new_files

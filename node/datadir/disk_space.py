@@ -19,8 +19,8 @@ from ...api.limits import MIB
 from ..raft.support import DiskRoom
 from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR
+from ..storage.directory_lock import folder_error
 from ..storage.engine import CompactionSpace
-from ..storage.folder_lock import folder_error
 from ..storage.space import FILL_FACTOR
 
 RESERVE_BYTES_DEFAULT_MAX = 256 * MIB

@@ -23,8 +23,8 @@ from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
+from ..storage.directory_lock import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
-from ..storage.folder_lock import FolderError, folder_error
 from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (
@@ -38,7 +38,7 @@ from ..storage.synced_position import (
     read_position_file,
     write_position_file,
 )
-from .folder import DataDirectory, Identity, cluster_id_mismatch
+from .directory import DataDirectory, Identity, cluster_id_mismatch
 
 DAMAGE_FILE = "engine.damaged"
 """Records that a process found the engine damaged. Its content is a sentence for operators."""

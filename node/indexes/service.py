@@ -38,6 +38,14 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
+from .permissions import (
+    check_drop,
+    check_may_constrain,
+    check_reads_all,
+    check_room_for_index,
+    check_room_for_successor,
+    may_see,
+)
 from .requested import (
     asks_for,
     asks_for_successor,
@@ -46,14 +54,6 @@ from .requested import (
     parse_requested,
     rebuild_rules_max,
     sent_definition,
-)
-from .rights import (
-    check_drop,
-    check_may_constrain,
-    check_reads_all,
-    check_room_for_index,
-    check_room_for_successor,
-    may_see,
 )
 from .successors import changed_definition, current_entry, drop_entries, entries_by_name, new_successor, successor_entry
 

@@ -15,9 +15,9 @@ from ...api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 from ...ring.topology import FEATURE_LEVEL
 from ..config import NodeConfig
 from ..datadir.cluster_secret import SECRET_FILE, create_cluster_secret, restrict_access
+from ..datadir.directory import read_identity
 from ..datadir.disk_space import DirectoryDevice
-from ..datadir.folder import read_identity
-from ..datadir.process_folders import further_members
+from ..datadir.process_directories import further_members
 from ..logs import configure_logs, get_logger
 from ..node import RunningNode
 from ..process.lifetime import Embedding, run_node

@@ -23,7 +23,7 @@ WINDOW_BYTES = 2 * 1024 * 1024
 """Bytes in transit to a receiver. With it, two streams reach the default rate limit at a round trip of 60 ms.
 
 gRPC buffers up to twice as much. A broken stream loses that, and resumes only if the source still has it, so this must
-not exceed half of KEPT_BYTES_MIN (snapshots/live_copy.py) in any release."""
+not exceed half of KEPT_BYTES_MIN (snapshots/live_transfer.py) in any release."""
 
 CHANNEL_OPTIONS = (
     ("grpc.http2.lookahead_bytes", WINDOW_BYTES),

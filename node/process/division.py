@@ -13,9 +13,9 @@ from ...api.limits import MIB
 from ...ring.node import NAME_CHARACTERS_MAX, first_process_name, process_name
 from ..config import PROCESSES_MAX, NodeConfig
 from ..datadir.cluster_secret import SECRET_FILE
+from ..datadir.directory import read_identity
 from ..datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
-from ..datadir.folder import read_identity
-from ..datadir.process_folders import further_members, process_directory
+from ..datadir.process_directories import further_members, process_directory
 from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 
 PORT_STEP = 2

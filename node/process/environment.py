@@ -16,8 +16,8 @@ from ...ring.node import NodeDescriptor
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
 from ..context import NodeSettings
+from ..datadir.directory import Identity
 from ..datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
-from ..datadir.folder import Identity
 from ..logs import event_log, get_logger
 from ..membership.bootstrap import FORMATION_ROUTE
 from ..membership.formation import FormationState

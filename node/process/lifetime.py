@@ -13,8 +13,8 @@ from ..config import NodeConfig
 from ..datadir.cluster_secret import (
     follow_secret_file,
 )
+from ..datadir.directory import DataDirectory
 from ..datadir.disk_space import DirectoryDevice
-from ..datadir.folder import DataDirectory
 from ..datadir.maintenance import maintain_engine
 from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger

@@ -7,8 +7,8 @@ from functools import partial
 from ...ring.node import first_process_name
 from ...ring.topology import NodeRecord, NodeState, Topology
 from ..config import NodeConfig, check_name
-from ..datadir.folder import DataDirectory
-from ..datadir.folder_reuse import LEFT_PREFIX, delete_matching
+from ..datadir.directory import DataDirectory
+from ..datadir.directory_reuse import LEFT_PREFIX, delete_matching
 from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology

@@ -17,8 +17,8 @@ from ..datadir.cluster_secret import (
     read_cluster_secrets,
     restrict_access,
 )
-from ..datadir.folder import DataDirectory, Identity
-from ..datadir.folder_reuse import reuse_directory
+from ..datadir.directory import DataDirectory, Identity
+from ..datadir.directory_reuse import reuse_directory
 from ..datadir.verification import EngineOpener, write_damage_note
 from ..logs import get_logger
 from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
@@ -26,8 +26,8 @@ from ..runtime.descriptors import limit_descriptors
 from ..runtime.reclaiming import limit_arenas
 from ..server.listeners import AddressUnavailable
 from ..storage.cache import CachedEngine
+from ..storage.directory_lock import FolderError
 from ..storage.engine import Engine, EngineFailed
-from ..storage.folder_lock import FolderError
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.sequenced import SequencedEngine
 from ..tls.credentials import TlsFiles

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ..config import NodeConfig
-from ..datadir.folder import DataDirectory
+from ..datadir.directory import DataDirectory
 from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock

@@ -17,14 +17,14 @@ import msgspec
 from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import process_name
 from ..config import NodeConfig
+from ..datadir.directory import DataDirectory, Identity, format_of_level, read_identity
 from ..datadir.disk_space import DirectoryDevice
-from ..datadir.folder import DataDirectory, Identity, format_of_level, read_identity
-from ..datadir.process_folders import process_directory
+from ..datadir.process_directories import process_directory
 from ..logs import get_logger
 from ..runtime.signals import exit_text
 from ..server.listeners import bind
 from ..shutdown.shutdown import StopSignals
-from ..storage.folder_lock import FolderError
+from ..storage.directory_lock import FolderError
 from .division import DivisionRefused, count_processes, fitting_processes, how_to_shrink, machine_name, shifted
 from .first_users import read_first_users
 from .lifetime import run_node

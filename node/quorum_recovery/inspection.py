@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..datadir.folder import IDENTITY_FILE, DataDirectory, Identity
+from ..datadir.directory import IDENTITY_FILE, DataDirectory, Identity
 from ..datadir.verification import find_engine_loss, read_damage_note, read_synced_position
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..replication.raft_storage import RaftStateLost, load_replica
@@ -17,8 +17,8 @@ from ..statemachine.parts import Parts
 from ..statemachine.topology import load_topology
 from ..storage import keyspace
 from ..storage.checksums import Damaged, decode_message
+from ..storage.directory_lock import FolderError
 from ..storage.engine import Engine, EngineDamaged, EngineFailed
-from ..storage.folder_lock import FolderError
 from ..storage.keyspace import Kind
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.replica_records import load_replica_record

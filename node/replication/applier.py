@@ -23,11 +23,11 @@ from ..statemachine.records import RecordStateMachine
 from ..statemachine.staged import StagedBatch
 from ..storage import keyspace
 from ..storage.checksums import Damaged
+from ..storage.cold_reads import ColdReadDetector
 from ..storage.engine import Engine, WriteBatch
-from ..storage.warming import ColdReadDetector
 from .pending import PendingCommand
 from .raft_storage import delete_compacted
-from .tallies import UsageCounters
+from .usage_counters import UsageCounters
 
 EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
 """Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""

@@ -19,8 +19,8 @@ from ..statemachine.records import RecordStateMachine
 from ..statemachine.skipped_versions import versions_may_return
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
+from ..storage.cold_reads import ColdReadDetector
 from ..storage.engine import Engine, EngineView, WriteBatch
-from ..storage.warming import ColdReadDetector
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,

@@ -74,7 +74,7 @@ from .pending import (
 )
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
-from .tallies import UsageCounters
+from .usage_counters import UsageCounters
 from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05

@@ -39,9 +39,9 @@ from ..runtime.batching import coalesce
 from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
 from ..statemachine.cost import stored_bytes
+from ..storage.cold_reads import ColdReadDetector
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
-from ..storage.warming import ColdReadDetector
 from .applier import AppliedEntry, Applier, EntryToApply, prefetch_entries
 from .commit_stages import EntryTimer
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent

@@ -18,7 +18,7 @@ from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
-from ..own_records.saved_tallies import USAGE_COUNTER_PREFIX
+from ..own_records.saved_usage import USAGE_COUNTER_PREFIX
 from ..replication.log_clocks import CLOCKS_KEY
 from ..replication.pacer import Job
 from ..replication.replicas import ReplicaSet

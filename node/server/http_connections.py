@@ -23,7 +23,7 @@ from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
 from .admission.unchecked_bytes import UncheckedBytes
-from .direct.front import DirectServer
+from .direct.server import DirectServer
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
 from .rest.problems import malformed, problem_response

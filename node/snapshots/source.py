@@ -20,7 +20,7 @@ from ..storage.keyspace import state_key
 from . import table_walk
 from .brake import Brake
 from .chunks import SnapshotRows, make_chunk
-from .live_copy import LiveTransfer
+from .live_transfer import LiveTransfer
 from .precedence import Precedence
 from .race import Race
 from .table_receiver import SYNC_S_MAX

@@ -26,8 +26,8 @@ from .engine import (
 )
 from .failure import StickyFailure
 from .keyspace import Kind
+from .prefetch_threads import THREADS
 from .tables import Tables
-from .warming_threads import THREADS
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
 """The values that the keys of a batch had before it."""

@@ -11,7 +11,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, GroupSta
 from ..storage import keyspace
 from ..storage.checksums import Damaged, decode_message
 from ..storage.replica_records import GONE, HEALTHY
-from .folders import UpgradeRefused
+from .directories import UpgradeRefused
 from .old_nodes import OldNode
 
 

@@ -24,8 +24,8 @@ from ...ring.topology import (
     group_of_partition,
     partition_of_group,
 )
+from ..datadir.directory import FORMAT, Identity
 from ..datadir.disk_space import read_disk_space, reserve_in_bytes
-from ..datadir.folder import FORMAT, Identity
 from ..replication.proposals import ANCHOR_AHEAD_MS_MAX
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS
 from ..statemachine.encoding import ROW_HEAD_BYTES, StoredRecord, split_indexes
@@ -33,7 +33,7 @@ from ..statemachine.records import record_bytes
 from ..storage.checksums import Damaged, add_checksum
 from ..storage.engine import Row
 from ..storage.keyspace import Kind, prefix, row_key
-from .folders import UpgradeDirectory, UpgradeRefused, size_on_disk
+from .directories import UpgradeDirectory, UpgradeRefused, size_on_disk
 from .format_1 import decode_old_change
 from .old_nodes import OldCluster
 from .old_records import OldPartition

@@ -11,7 +11,7 @@ from ...gossip.core.member import Member, MemberState
 from ...gossip.core.wire import encode
 from ...ring.node import NodeDescriptor
 from ..datadir.cluster_secret import SECRET_FILE
-from ..datadir.folder import FORMAT
+from ..datadir.directory import FORMAT
 from ..datadir.verification import find_engine_loss
 from ..own_records.known_members import member_key
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
@@ -30,7 +30,7 @@ from ..storage.synced_position import (
     read_position_file,
     write_position_file,
 )
-from .folders import UpgradeDirectory, UpgradeRefused
+from .directories import UpgradeDirectory, UpgradeRefused
 from .old_records import OldPartition
 from .planning import ROW_OVERHEAD_BYTES, RowTotals, UpgradePlan, new_rows
 

@@ -15,7 +15,7 @@ from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_n
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api._internal.wire.status import from_rpc_error
-from ringhold.api.backup.instants import records_in_page
+from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
     auth_pb2,

@@ -17,7 +17,7 @@ from ringhold import Client, Grant, Right, Role, Tls
 from ringhold.api.client import Set
 from ringhold.api.limits import MIB
 from ringhold.node.server.console.site import ROUTES
-from ringhold.node.server.console.texts import key_text
+from ringhold.node.server.console.value_display import key_text
 
 MARKUP = "\"'><script>alert(1)</script>"
 FIELDS = {"key": "a/k", "action": "cordon", "node": "node-1", "index": "tag", "version": 1, "name": "n", "fields": "f"}

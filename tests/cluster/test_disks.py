@@ -10,7 +10,7 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.node.datadir.folder import IDENTITY_FILE, DataDirectory, parse_identity
+from ringhold.node.datadir.directory import IDENTITY_FILE, DataDirectory, parse_identity
 from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id

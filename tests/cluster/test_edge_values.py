@@ -18,7 +18,7 @@ from ringhold import Client, Grant, Right, Role
 from ringhold.api.cli.output import OutputFormat
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.node.server.console.site import ROUTES
-from ringhold.node.server.console.texts import key_text
+from ringhold.node.server.console.value_display import key_text
 from ringhold.ring.access import DESCRIPTION_CHARACTERS_MAX, Token
 from ringhold.ring.topology import QUOTA_PREFIX_BYTES_MAX
 

@@ -13,7 +13,7 @@ from support.ports import free_ports
 from support.stopped_nodes import write_to
 
 from ringhold import ChangeRefused, Client, RemoveNode, Set
-from ringhold.node.datadir.folder import IDENTITY_FILE, DataDirectory, Identity
+from ringhold.node.datadir.directory import IDENTITY_FILE, DataDirectory, Identity
 from ringhold.node.own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.opening import open_engine

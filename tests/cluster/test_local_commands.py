@@ -10,7 +10,7 @@ from support.local_directories import nodes_of
 
 from ringhold import Client, InvalidRequest, RingholdWarning, Set
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.folder import FORMAT, read_identity
+from ringhold.node.datadir.directory import FORMAT, read_identity
 
 
 @pytest.fixture

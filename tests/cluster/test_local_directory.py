@@ -34,13 +34,13 @@ from ringhold.api._internal.local.locks import is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
+from ringhold.node.datadir.directory import DataDirectory, read_identity
 from ringhold.node.datadir.disk_space import SMALL_BALLAST_BYTES
-from ringhold.node.datadir.folder import DataDirectory, read_identity
 from ringhold.node.local.children import is_ready
 from ringhold.node.replication.downtime import WALL_CLOCK_KEY
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.storage.directory_lock import DirectoryLock
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.folder_lock import DirectoryLock
 from ringhold.node.storage.opening import open_engine
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guide" / "local.md"

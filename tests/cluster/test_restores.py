@@ -15,7 +15,7 @@ from support.nodes import node_processes, running_nodes, wait_until
 from ringhold import Client, Conflict, DuplicateValue, Set
 from ringhold.api import backup
 from ringhold.api._internal.restore_positions import position_key
-from ringhold.api.backup import patience, restoring, selection, workers
+from ringhold.api.backup import restoring, retrier, selection, workers
 from ringhold.api.backup.contents import ArchivedIndex, ArchivedRecord
 from ringhold.api.client._blocking.backups import BackupCalls
 from ringhold.api.errors import Reason, error_for
@@ -403,7 +403,7 @@ def test_overload_and_lost_answers_are_waited_out(client, destination, restore, 
 
         monkeypatch.setattr(owner, name, call)
 
-    monkeypatch.setattr(patience, "PAUSE_S_MIN", 0.001)
+    monkeypatch.setattr(retrier, "PAUSE_S_MIN", 0.001)
     for name in ("restore", "prepare_restore"):
         lose_answers(BackupCalls, name)
     for name in ("whoami", "set", "delete", "delete_range", "count", "create_index", "list_indexes"):

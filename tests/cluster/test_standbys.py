@@ -28,7 +28,7 @@ from ringhold import (
 from ringhold.api import backup
 from ringhold.api.backup import creating
 from ringhold.api.backup.contents import ArchivedIndex
-from ringhold.api.backup.continuous import following, promotion_plans, whole_instants
+from ringhold.api.backup.continuous import following, promotion_plans, standby_snapshots
 from ringhold.api.backup.continuous.tickets import FreezeTicket
 from ringhold.api.backup.restored_quotas import present_quotas
 from ringhold.api.bulk import export_file
@@ -212,7 +212,7 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
     write()
     apply_half(pair, monkeypatch)
     with monkeypatch.context() as patch:
-        patch.setattr(whole_instants, "WAIT_S_MAX", 0)
+        patch.setattr(standby_snapshots, "WAIT_S_MAX", 0)
         with pytest.raises(Conflict, match="a partly applied restore point"):
             exported()
         with pytest.raises(backup.RestoreUnfinished, match="a partly applied restore point"):
@@ -237,15 +237,15 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
 def test_a_standby_waits_for_a_slow_export_but_not_for_a_dead_one(pair, monkeypatch):
     calls = pair.target.admin.backups
     pair.copy()
-    monkeypatch.setattr(whole_instants, "PAUSE_LEASE_MS", 1_000)
-    monkeypatch.setattr(whole_instants, "RENEWAL_S", 0.05)
+    monkeypatch.setattr(standby_snapshots, "PAUSE_LEASE_MS", 1_000)
+    monkeypatch.setattr(standby_snapshots, "RENEWAL_S", 0.05)
 
     def wait_for_end():
         wait_until(lambda: not calls.state().is_whole_point_awaited, "the pause has ended")
 
-    whole_instants.begin_between_points(pair.target, pair.notes.append)  # as if it was killed then
+    standby_snapshots.begin_between_points(pair.target, pair.notes.append)  # as if it was killed then
     wait_for_end()
-    with whole_instants.renewing_pause(pair.target):
+    with standby_snapshots.renewing_pause(pair.target):
         wait_until(lambda: calls.state().is_whole_point_awaited, "the pause is renewed")
     assert not calls.state().is_whole_point_awaited
 

@@ -8,7 +8,7 @@ from typing import Any, Self
 
 from ringhold import decode_index_value
 from ringhold.api.backup.contents import ArchivedRecord
-from ringhold.api.backup.instants import records_in_page
+from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode, ReadInstantResponse
 
 from .calls import Call, Failure, Part, Session

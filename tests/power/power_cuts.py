@@ -17,8 +17,8 @@ from typing import TypeAlias
 
 from support.engine_writer import all_rows, batch_number, last_batch_number, rows_after_batch
 
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineFailed, Row
-from ringhold.node.storage.folder_lock import FolderError
 
 from .disk import Content, Disk, Names, read_files, write_files
 from .recording import Entry, Kind, record

@@ -8,7 +8,7 @@ from support.nodes import found_with, node_processes, run_ringhold, running_node
 from support.releases import FORMAT_4
 
 from ringhold import Client
-from ringhold.node.own_records.saved_tallies import load_usage_counters
+from ringhold.node.own_records.saved_usage import load_usage_counters
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 

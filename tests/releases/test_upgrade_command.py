@@ -13,14 +13,14 @@ from releases.stopped_clusters import ENGINES, PARTITIONS, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, stored_records, topology_of, upgrade
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.node.datadir.directory import FORMAT, DataDirectory
 from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.datadir.folder import FORMAT, DataDirectory
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, decode_message
 from ringhold.node.storage.engine import EngineFull
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade import old_records, planning, writing
-from ringhold.node.upgrade.folders import UpgradeDirectory, lock_for_exchange
+from ringhold.node.upgrade.directories import UpgradeDirectory, lock_for_exchange
 from ringhold.node.upgrade.format_1 import MESSAGE_CLASSES, old_partition_of
 from ringhold.node.upgrade.old_nodes import REPORTED_PREFIX
 from ringhold.ring.hashing import partition_of

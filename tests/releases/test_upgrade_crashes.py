@@ -10,8 +10,8 @@ import pytest
 from releases.stopped_clusters import ENGINES, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_records, upgrade
 
-from ringhold.node.datadir.folder import DataDirectory
-from ringhold.node.storage.folder_lock import FolderError
+from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.storage.directory_lock import FolderError
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from support.virtual_time import pass_time
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.storage import warming
+from ringhold.node.storage import cold_reads
 from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 
 pytestmark = pytest.mark.long
@@ -76,7 +76,7 @@ def measured(work):
 def test_only_probes_hold_the_loop(work, reads_per_key, monkeypatch):
     """On each replica, a Set needs its outcome, its record, and two index rows."""
     took_s, blocking_reads = measured(work)
-    monkeypatch.setattr(warming, "SLOW_READ_S", inf)
+    monkeypatch.setattr(cold_reads, "SLOW_READ_S", inf)
     unwarmed_s, unwarmed_reads = measured(work)
     assert unwarmed_reads >= reads_per_key * len(KEYS)
     assert blocking_reads <= 30
@@ -96,7 +96,7 @@ def test_warming_ends_when_reads_are_fast_again():
 
         await get(KEYS[1:])
         assert state.is_cold
-        for _ in range(warming.SCORE_MAX):
+        for _ in range(cold_reads.SCORE_MAX):
             await get(KEYS[-1:])
         assert not state.is_cold
         before = disk.blocking_reads
@@ -110,12 +110,12 @@ def test_warming_ends_within_one_pause_of_the_threads():
     """While they are busy, a probe of a cached row waits for the interpreter lock, and so looks cold."""
     waits, engine = [], MemoryEngine()
     engine.disk = ColdDisk(read_s=READ_S, cached_keys=len(KEYS), block=waits.append)
-    state = warming.ColdReadDetector(engine=engine, now=lambda: sum(waits))
+    state = cold_reads.ColdReadDetector(engine=engine, now=lambda: sum(waits))
     assert state.cold_keys(KEYS)
     engine.get_many(KEYS)
-    waits.append(warming.PROBE_INTERVAL_S_MAX)
+    waits.append(cold_reads.PROBE_INTERVAL_S_MAX)
     assert state.cold_keys(KEYS), "one cached batch says little about the next"
-    for key in KEYS[: warming.SCORE_MAX]:
+    for key in KEYS[: cold_reads.SCORE_MAX]:
         state.cold_keys([key])
         state.cold_keys([])  # a Get asks again, when the row cache has the probed key
     assert not state.is_cold

@@ -13,7 +13,7 @@ from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.backup.instants import records_in_page
+from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand

@@ -21,7 +21,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk import delete_matches, key_pages
-from ringhold.node.indexes import builder, coordinator, rights, service
+from ringhold.node.indexes import builder, coordinator, permissions, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
 from ringhold.node.query.execution.key_walk import KeyWalk, WalkPosition
 from ringhold.node.query.execution.pipeline_types import QuerySelection
@@ -337,8 +337,8 @@ async def test_rights_and_limits(monkeypatch):
         for user, name, prefix in [("analyst", "an_a", None), ("owner", "b_0", b""), ("neighbour", "c_a", b"c/")]:
             with pytest.raises(AccessDenied):
                 await rebuild(node, name, user, prefix=prefix)
-        monkeypatch.setattr(rights, "DEFINITIONS_MAX", 7)
-        monkeypatch.setattr(rights, "REBUILDS_MAX", 4)
+        monkeypatch.setattr(permissions, "DEFINITIONS_MAX", 7)
+        monkeypatch.setattr(permissions, "REBUILDS_MAX", 4)
         for name in names[:3]:
             await rebuild(node, name, "owner")
         with pytest.raises(ChangeRefused, match="user owner has 3 rebuilds"):

@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
-from ringhold.node.indexes import rights
+from ringhold.node.indexes import permissions
 from ringhold.node.indexes.service import describe
 from ringhold.node.server.access.rights import check_index_creation
 from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
@@ -104,7 +104,7 @@ async def test_a_partial_index_needs_the_rights_of_any_other():
 @pytest.mark.long
 @virtual_time
 async def test_one_user_does_not_take_all_definitions(monkeypatch):
-    monkeypatch.setattr(rights, "DEFINITIONS_MAX", 32)
+    monkeypatch.setattr(permissions, "DEFINITIONS_MAX", 32)
     async with cluster(1) as made:
         node = await with_users(made)
         for user, names, prefix, share in (("owner", "b_", b"b/", 24), ("neighbour", "c_", b"c/", 6)):

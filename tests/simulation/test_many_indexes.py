@@ -18,8 +18,8 @@ from ringhold.api.client._core.declared_indexes import create_request, rebuild_r
 from ringhold.api.errors import ChangeRefused, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
-from ringhold.node.indexes import rights
-from ringhold.node.indexes.rights import check_room_for_index
+from ringhold.node.indexes import permissions
+from ringhold.node.indexes.permissions import check_room_for_index
 from ringhold.node.statemachine import branches, declared_indexes, rehearsal
 from ringhold.node.statemachine.catalog import entry_of
 
@@ -101,7 +101,7 @@ async def planned(node, value):
 @virtual_time
 async def test_a_request_pays_only_for_its_own_indexes(monkeypatch, count):
     """One loop over the catalog would add a line for each index. The last index fits, and one more does not."""
-    monkeypatch.setattr(rights, "DEFINITIONS_MAX", count)
+    monkeypatch.setattr(permissions, "DEFINITIONS_MAX", count)
     async with cluster(1) as made:
         node = made.node(0)
         await create(node, "i0", "t0/")

@@ -22,8 +22,8 @@ from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
 from ringhold.node.indexes import builder
 from ringhold.node.indexes.build_quotas import forbids_build
-from ringhold.node.own_records.saved_tallies import USAGE_COUNTER_PREFIX, load_usage_counters
-from ringhold.node.replication import tallies
+from ringhold.node.own_records.saved_usage import USAGE_COUNTER_PREFIX, load_usage_counters
+from ringhold.node.replication import usage_counters
 from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
 from ringhold.ring.access import Grant, Permissions, Right, Role, User
@@ -166,7 +166,7 @@ async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_
 @virtual_time
 async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_them_again(monkeypatch):
     """Neither after writes nor after a failover. Nested prefixes have a figure each."""
-    monkeypatch.setattr(tallies, "ROWS_PER_READ", 1)
+    monkeypatch.setattr(usage_counters, "ROWS_PER_READ", 1)
     async with cluster() as made:
         node = made.node(0)
         await store(node, {b"q/old/%02d" % number: bytes(12) for number in range(40)} | {b"q/": b"v"})
@@ -174,7 +174,9 @@ async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_th
             await limit(node, prefix, bytes_max)
         await pass_time(LAG_S)
         assert await used(node) == {b"": 803, b"q/": 803, b"q/old/": 800}
-        monkeypatch.setattr(tallies.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+        monkeypatch.setattr(
+            usage_counters.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again")
+        )
 
         await store(node, {b"q/big": bytes(195), b"q/": b"vv"}, ttl_ms=30_000)
         made.machines[1].crash(0.0, silently=True)
@@ -263,7 +265,9 @@ async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed
         for prefix in (b"idle/", b"q/", b"unused/"):
             await limit(made.node(0), prefix, 10**6)
         await pass_time(LAG_S)
-        monkeypatch.setattr(tallies.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+        monkeypatch.setattr(
+            usage_counters.UsageCounters, "_read_slice", lambda *_: pytest.fail("the records are read again")
+        )
         for turn in range(3):
             await put(made.node(turn), b"free")
             if crashes:
@@ -278,13 +282,13 @@ async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed
 @pytest.mark.long
 @virtual_time
 async def test_a_count_continues_after_a_crash(monkeypatch):
-    monkeypatch.setattr(tallies, "ROWS_PER_READ", 1)
-    monkeypatch.setattr(tallies, "next_slice", lambda: pass_time(0.05))
+    monkeypatch.setattr(usage_counters, "ROWS_PER_READ", 1)
+    monkeypatch.setattr(usage_counters, "next_slice", lambda: pass_time(0.05))
     async with cluster(1) as made:
         (machine,) = made.machines
         await store(machine.node, {b"q/{t}%03d" % number: bytes(2) for number in range(100)})
-        counted, stored_size = [], tallies.stored_size
-        monkeypatch.setattr(tallies, "stored_size", lambda *row: counted.append(row) or stored_size(*row))
+        counted, stored_size = [], usage_counters.stored_size
+        monkeypatch.setattr(usage_counters, "stored_size", lambda *row: counted.append(row) or stored_size(*row))
         await limit(machine.node, b"q/", 10**6)
         await eventually(lambda: len(counted) >= 40)
         await put(machine.node, b"free")  # for a sync
@@ -302,7 +306,7 @@ async def test_stored_tallies_that_have_missed_a_write_are_void_and_go_with_thei
         await limit(machine.node, b"q/", 10**6)
         await pass_time(LAG_S)
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr(tallies.UsageCounters, "add_changes", lambda *_: None)
+            earlier_release.setattr(usage_counters.UsageCounters, "add_changes", lambda *_: None)
             await put(machine.node, b"q/1", bytes(7))
             await machine.stop()
         assert await used_after_boot(machine) == 10

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire import frames
 from ringhold.api._internal.wire.status import from_status
 from ringhold.api.limits import MIB, Limits
 from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.server.direct.front import DirectServer
+from ringhold.node.server.direct.server import DirectServer
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.http_connections import serving_http
 

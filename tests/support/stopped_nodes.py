@@ -7,7 +7,7 @@ from support.ring_nodes import node_record
 from support.rows import command_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
 from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
 from ringhold.node.storage import keyspace

@@ -33,9 +33,9 @@ from ..errors import (
     WrongBackupKey,
     WrongMode,
 )
-from ..instants import BEGIN_TIMEOUT_S, records_in_page
 from ..origins import has_replaced, readable_manifests
 from ..retrier import Retrier
+from ..snapshots import BEGIN_TIMEOUT_S, records_in_page
 from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import has_moved_quotas, moved_from

@@ -11,12 +11,12 @@ from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import BEGUN
 from ..destination import BackupDestination
 from ..errors import BackupNotFound, InvalidBackupOptions, RestoreRefused, RestoreSuperseded, WrongMode
-from ..instants import BEGIN_TIMEOUT_S
 from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..restored_quotas import present_quotas
 from ..retrier import Retrier
 from ..saved_positions import has_records
+from ..snapshots import BEGIN_TIMEOUT_S
 from ..stores import FolderStore
 from ..workers import BackupEvents
 from .copied_access import all_as_copied, note_own_access

@@ -31,11 +31,11 @@ from ..chains import KEY_OF, BackupChain, differences
 from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupError, RestoreRefused
-from ..instants import LeasedSnapshot, begin_snapshot, records_in_page
 from ..restore_options import RestoreOptions
 from ..restored_quotas import change_quota, plan_quotas, present_quotas
 from ..retrier import Retrier
 from ..selection import RestoreSelection, in_batches, size_of
+from ..snapshots import LeasedSnapshot, begin_snapshot, records_in_page
 from ..workers import BackupEvents, SegmentWorkers
 from .changes import changes_since
 from .copied_access import plan_access, united

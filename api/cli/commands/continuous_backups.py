@@ -12,7 +12,7 @@ from ..._internal.wire.slots import UNNAMED_SLOT
 from ..declarations import argument, option
 from ..errors import ExitCode, UsageError
 from ..options import ClientOptions
-from ..views import points as views
+from ..views import restore_points as views
 from .backups import (
     Destination,
     KeyFile,

@@ -17,7 +17,7 @@ from ..output import (
     styled,
     tab_separated,
 )
-from .points import moment_text, series_json, series_lines
+from .restore_points import moment_text, series_json, series_lines
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

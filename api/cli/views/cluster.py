@@ -24,9 +24,9 @@ from ..output import (
     styled,
     tab_separated,
 )
-from .copies import copy_parts
 from .health import HEALTH_STYLES, problem_lines
 from .moves import group_name, move_parts
+from .snapshot_transfers import copy_parts
 from .waiting_transactions import cluster_transactions, transactions_text
 
 if TYPE_CHECKING:

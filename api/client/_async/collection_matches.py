@@ -11,11 +11,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, SCAN_COUNTS_LEVEL, VALUES_LEVEL
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
-from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,

@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Duration,
 )
 from ..._internal.indexes.index_values import decode_index_value
-from ..._internal.program_warnings import warn_application
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,

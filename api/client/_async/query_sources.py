@@ -9,8 +9,8 @@ from copy import copy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
+from ..._internal.application_warnings import warn_after_write, warn_application
 from ..._internal.indexes.sort_orders import GAP_CAUSES
-from ..._internal.program_warnings import warn_after_write, warn_application
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import (
     Criteria,

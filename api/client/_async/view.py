@@ -5,11 +5,11 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.documents.json_values import encode_json
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ..._internal.program_warnings import warn_application
 from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from .._core import wire
 from .._core.call_rules import check_prefix, warn_of_doubled_view_prefix

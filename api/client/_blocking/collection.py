@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
 from typing_extensions import TypeVar
 
 from ....ring.feature_levels import EDITS_LEVEL, VALUES_LEVEL
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Duration,
     NoDefault,
@@ -29,7 +30,6 @@ from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
-from ..._internal.program_warnings import warn_application
 from ..._internal.wire.hash_tags import tag_of
 from ...errors import (
     ConditionNotMet,

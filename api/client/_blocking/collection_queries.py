@@ -16,8 +16,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, to_ttl_ms
-from ..._internal.program_warnings import warn_application
 from ...errors import AccessDenied, ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest

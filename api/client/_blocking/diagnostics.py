@@ -7,10 +7,10 @@ The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/referen
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
 from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
-from ..._internal.program_warnings import warn_application
 from ..._internal.values.paths import Path, names_of, path_text
 from ...errors import RingholdWarning
 from .._core import call_rules

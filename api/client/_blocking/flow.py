@@ -34,7 +34,11 @@ def run_in_flow(traffic: ClientWindows, call: Call[Result], run: "Run") -> Resul
 
 
 def _run_in_group(
-    traffic: ClientWindows, call: "PageCall[Result]", run: "Run", shape: "CoalescingState", lookup: "CoalescedLookup"
+    traffic: ClientWindows,
+    call: "PageCall[Result]",
+    run: "Run",
+    shape: "CoalescingState",
+    lookup: "CoalescedLookup",
 ) -> Result:
     signal, began_at = BlockingSignal(), traffic.now()
     lookup.wake = signal.set

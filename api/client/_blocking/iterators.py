@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from ..._internal.program_warnings import warn_application
+from ..._internal.application_warnings import warn_application
 from .._core.pages import Pages
 from ..results import (
     Found,

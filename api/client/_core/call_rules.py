@@ -7,9 +7,9 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import NoDefault, Text, to_bytes
 from ..._internal.indexes.index_fields import IndexField
-from ..._internal.program_warnings import warn_application
 from ...errors import format_key
 from ..operations import AnyOf, Between, Patch
 

@@ -8,7 +8,7 @@ import json
 from typing import Any
 
 from ....ring.feature_levels import FILTERS_LEVEL
-from ..._internal.program_warnings import warn_application
+from ..._internal.application_warnings import warn_application
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import Effect, MutationCall, Result

@@ -6,6 +6,7 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import Protocol
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
 from ..._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
@@ -18,7 +19,6 @@ from ..._internal.indexes.index_definitions import (
     with_resolved_zone,
 )
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
-from ..._internal.program_warnings import warn_application
 from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter

@@ -224,7 +224,7 @@ def _warn_of_escaped_dots(request: Message) -> None:
     if isinstance(request, kv_pb2.TransactRequest):
         paths += [each.relation.field for each in request.when]
     if any(map(has_escaped_dot, paths)):
-        from ..._internal.program_warnings import warn_application
+        from ..._internal.application_warnings import warn_application
 
         warn_application(
             f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}"
@@ -252,8 +252,8 @@ def fall_back_to_pcre(request: Message) -> None:
     may_have_filter = hasattr(request, "criteria") or hasattr(request, "filter") or hasattr(request, "query")
     if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
         return
+    from ..._internal.application_warnings import warn_application
     from ..._internal.filters.python_patterns import MISJUDGED_MARKER
-    from ..._internal.program_warnings import warn_application
 
     if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
         warn_application(

@@ -9,9 +9,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import to_bytes
 from ..._internal.keys import prefix_end
-from ..._internal.program_warnings import warn_application
 from ..._internal.wire.transactions import written_and_read_keys
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest

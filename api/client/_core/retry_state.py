@@ -182,7 +182,7 @@ def draw_request_id(rng: Random) -> bytes:
 
 
 def warn_of_missing_anchor(when: str) -> None:
-    from ..._internal.program_warnings import warn_application  # an application without warnings starts faster
+    from ..._internal.application_warnings import warn_application  # an application without warnings starts faster
 
     warn_application(
         f"a request_id without an anchor does not keep another call from counting again {when}: give the request_id "

@@ -7,6 +7,7 @@ from typing import Any, Self, TypeAlias, TypeVar
 from google.protobuf.message import Message
 
 from ....ring.hashing import PARTITIONS_MAX
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Text,
     check_anchor,
@@ -30,7 +31,6 @@ from ..._internal.indexes.index_values import (
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.keys import key_after
-from ..._internal.program_warnings import warn_application
 from ..._internal.wire.changes import (
     check_added_nodes,
     check_change,

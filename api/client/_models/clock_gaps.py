@@ -13,9 +13,9 @@ from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, time, timedelta, tim
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.program_warnings import warn_application
 
 DAYS_CACHED_MAX = 4_096
 

@@ -10,12 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.filters.parsing import Filter, parse_filter
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
-from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from ..results import Record

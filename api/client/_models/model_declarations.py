@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from ..._internal.program_warnings import warn_application
+from ..._internal.application_warnings import warn_application
 from .model_computed import declared_computed, stored_computed
 from .model_constraints import ignored_constraints
 from .model_descriptors import NotStored

@@ -11,6 +11,7 @@ from uuid import UUID
 
 import msgspec
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import check_bool, check_str, python_scalar
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import (
@@ -25,7 +26,6 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
-from ..._internal.program_warnings import warn_application
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones

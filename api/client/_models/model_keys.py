@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Text, python_scalar, to_bytes, wrong_type
-from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey
 from .models import ModelMismatch

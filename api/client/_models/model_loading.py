@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ..._internal.program_warnings import warn_application
+from ..._internal.application_warnings import warn_application
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (

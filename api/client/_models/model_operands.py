@@ -17,12 +17,12 @@ from enum import Enum
 from typing import Any, get_origin
 from uuid import UUID
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.program_warnings import warn_application
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest

@@ -10,10 +10,10 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.indexes.sort_orders import notation_advice, order_fields
-from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import OrderBy
 from .model_conditions import comparable, is_nan, path_reader

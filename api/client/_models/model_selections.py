@@ -17,11 +17,11 @@ from itertools import starmap
 from typing import Any
 from uuid import UUID
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
-from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.wire import CheckedFilter

@@ -10,8 +10,8 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 
 import msgspec
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import check_str
-from ..._internal.program_warnings import warn_application
 from ...errors import InvalidRequest, Reason
 from .model_loading import load_model, with_computed
 from .model_objects import SEQUENCES, ObjectDifference, Path, changed, differences, dotted, fields_of, is_same, members

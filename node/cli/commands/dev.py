@@ -102,8 +102,8 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
 
     Raises CommandFailed if it has another number of nodes, or one that a node would reject.
     """
-    from ...datadir.folder import IDENTITY_FILE, DataDirectory
-    from ...storage.folder_lock import FolderError
+    from ...datadir.directory import IDENTITY_FILE, DataDirectory
+    from ...storage.directory_lock import FolderError
 
     if given is None:
         with tempfile.TemporaryDirectory(prefix="ringhold-dev-") as folder:

@@ -48,10 +48,10 @@ def upgrade(
     if revert and delete_old:
         raise UsageError("give only one of --revert and --delete-old")
     from ...storage.checksums import Damaged
+    from ...storage.directory_lock import FolderError
     from ...storage.engine import EngineFailed
-    from ...storage.folder_lock import FolderError
     from ...storage.opening import EngineUnavailable
-    from ...upgrade.folders import UpgradeRefused, locked_directories
+    from ...upgrade.directories import UpgradeRefused, locked_directories
     from ..upgrading import UpgradeDialog, delete_old_files, revert_directories, upgrade_directories
 
     run = revert_directories if revert else delete_old_files if delete_old else upgrade_directories

@@ -18,8 +18,8 @@ from ....api.cli.errors import CommandFailed
 from ....api.cli.output import size_text
 from ...config import NodeConfig
 from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
+from ...datadir.directory import read_identity
 from ...datadir.disk_space import reserve_in_bytes
-from ...datadir.folder import read_identity
 from ...process import pure_protobuf
 from ...process.division import (
     DivisionRefused,
@@ -32,7 +32,7 @@ from ...process.division import (
 from ...process.startup import StartupError, check_interpreter, open_tls, secret_file
 from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
-from ...storage.folder_lock import FolderError, folder_error
+from ...storage.directory_lock import FolderError, folder_error
 from ...tls.credentials import is_valid_for
 from ...tls.errors import CertificateError
 from ..settings import given_settings, make_config

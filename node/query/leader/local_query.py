@@ -38,8 +38,8 @@ from ...statemachine.catalog import Outline
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
+from ...storage.cold_reads import ColdReadDetector
 from ...storage.engine import Engine, EngineView, ViewClosed
-from ...storage.warming import ColdReadDetector
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
 from .indexed_sorts import indexed_sort
@@ -524,7 +524,7 @@ def max_behind_ms(behind_ms: Iterable[int | None]) -> int | None:
 class PagePrefetcher:
     """Prefetches the records of one query's page during its pauses, because the read itself can't await.
 
-    `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/warming.py.
+    `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/cold_reads.py.
     """
 
     def __init__(self, *, engine: Engine, warming: ColdReadDetector, pause: Callable[[], Awaitable[None]]) -> None:

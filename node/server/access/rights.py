@@ -114,7 +114,7 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
 
 
 def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIndexRequest) -> None:
-    """Check a new index. Its build reveals something about all records under the prefix. See indexes/rights.py."""
+    """Check a new index. Its build reveals something about all records under the prefix. See indexes/permissions.py."""
     definition = requested_definition(request)
     require(permissions, Right.INDEX, definition.name.encode())
     require(permissions, Right.READ, definition.prefix)
@@ -128,7 +128,7 @@ def check_index_rebuild(
 
 
 def check_index_drop(permissions: Permissions, request: indexes_pb2.DropIndexRequest) -> None:
-    """Require the index permission for at least one name. indexes/rights.py checks the rest."""
+    """Require the index permission for at least one name. indexes/permissions.py checks the rest."""
     if not permissions.prefixes[Right.INDEX]:
         require(permissions, Right.INDEX, request.name.encode())
 

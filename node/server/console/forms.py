@@ -6,7 +6,7 @@ from ....api.limits import KIB, Limits, too_large
 from ...runtime.slices import Slice
 from ..rest.problems import malformed
 from ..rest.values import raw_bytes, unescape
-from .texts import INDENTED_CHARACTERS_MAX
+from .value_display import INDENTED_CHARACTERS_MAX
 
 FIELDS_MAX = 24
 LONG_FIELD = "value"

@@ -17,7 +17,7 @@ from ....api._internal.documents.json_layout import readable_json
 from ....api._internal.documents.json_texts import begins_like_object, members_of, unmasked
 from ....api._internal.escaping import escaped
 from ....api._internal.slicing import Sliced
-from .texts import TOKEN_WORK, token_kind
+from .value_display import TOKEN_WORK, token_kind
 
 COLUMNS_MAX = 16
 MEMBERS_MAX = 64

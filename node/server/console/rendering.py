@@ -13,9 +13,9 @@ from ....api._internal.escaping import escaped
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
-from ....api.cli.views import access, changes, cluster, copies, indexes, moves, records
+from ....api.cli.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
 from ...runtime.slices import Slice
-from .texts import key_text, pieces, summary
+from .value_display import key_text, pieces, summary
 from .visit import link
 
 PACKAGE: Final = __name__.rpartition(".")[0]
@@ -60,8 +60,8 @@ def latency_text(seconds: float) -> str:
 
 FILTERS: Final = {
     "age": cluster.age_text,
-    "copy_figures": copies.figure_texts,
-    "copy_state": copies.state_text,
+    "copy_figures": snapshot_transfers.figure_texts,
+    "copy_state": snapshot_transfers.state_text,
     "counted": count_text,
     "duration": records.ttl_text,
     "expiry": access.expiry_text,

@@ -19,7 +19,7 @@ from ..rest.call import RestCall
 from ..rest.problems import malformed
 from .context import ConsoleContext
 from .sessions import session_in
-from .texts import key_in_form
+from .value_display import key_in_form
 
 METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
 

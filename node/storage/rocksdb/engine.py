@@ -29,12 +29,12 @@ from rocksdict import WriteBatch as NativeBatch
 from ....api._internal.host.durability import make_directory, sync_directory, sync_file
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
+from ..directory_lock import DirectoryLock
 from ..engine import CompactionSpace, EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
-from ..folder_lock import DirectoryLock
+from ..prefetch_threads import PrefetchThreads, disk_reads_of_thread
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import PrefetchThreads, disk_reads_of_thread
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number

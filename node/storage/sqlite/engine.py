@@ -15,12 +15,12 @@ from math import inf
 from pathlib import Path
 
 from ....api._internal.host.durability import make_directory, sync_directory, sync_file
+from ..directory_lock import DirectoryLock
 from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
-from ..folder_lock import DirectoryLock
+from ..prefetch_threads import PrefetchThreads, disk_reads_of_thread
 from ..sync_thread import SyncThread
 from ..tables import Tables
-from ..warming_threads import PrefetchThreads, disk_reads_of_thread
 from .file import SqliteFile, SqliteView
 from .maintenance import Maintenance
 from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file

@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from ringhold.api._internal.documents.json_layout import readable_json
 from ringhold.api._internal.slicing import finished
-from ringhold.node.server.console.texts import key_text
+from ringhold.node.server.console.value_display import key_text
 
 AXE = Path(__file__).resolve().parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"

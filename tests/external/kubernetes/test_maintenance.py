@@ -8,7 +8,7 @@ from external.kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
 from external.kubernetes.places import REPOSITORY
 from support.releases import FORMAT_3, FORMAT_7
 
-from ringhold.node.datadir.folder import IDENTITY_FILE, parse_identity
+from ringhold.node.datadir.directory import IDENTITY_FILE, parse_identity
 from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.in_order

@@ -21,7 +21,7 @@ from ringhold.node.server.console.record_table import record_table
 from ringhold.node.server.console.rendering import Templates
 from ringhold.node.server.console.sessions import form_proof, session_cookie
 from ringhold.node.server.console.site import ROUTES, ConsoleSite
-from ringhold.node.server.console.texts import (
+from ringhold.node.server.console.value_display import (
     editable_value,
     edited_value,
     key_in_form,

@@ -24,7 +24,7 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
-from ringhold.node.server.direct.front import DirectServer
+from ringhold.node.server.direct.server import DirectServer
 
 HELLO = frames.NodeHello("c", "a", ["ringhold.v1.KV/Get"], KIB, 2)
 

@@ -8,7 +8,7 @@ from fuzz.choices import Choices, encode_json
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
-from ringhold.node.datadir.folder import Identity, format_identity, parse_identity
+from ringhold.node.datadir.directory import Identity, format_identity, parse_identity
 from ringhold.node.own_records.rebuilt_engine import RebuiltEngine
 from ringhold.node.own_records.reported_positions import ReportedPosition
 from ringhold.node.own_records.starts import decode_start

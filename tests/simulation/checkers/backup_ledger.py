@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from math import inf
 from typing import Any
 
-from ringhold.api.backup.instants import records_in_page
+from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse, ReadInstantResponse
 from ringhold.node.statemachine import journals
 from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row

@@ -9,7 +9,7 @@ from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.brake import Brake
 from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
 
 from ..world import seams

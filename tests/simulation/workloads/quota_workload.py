@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from ringhold.api.client._core.usage import count_request, quota_request
 from ringhold.api.errors import Reason
-from ringhold.node.own_records.saved_tallies import load_usage_counters
-from ringhold.node.replication.tallies import UsageCounters
+from ringhold.node.own_records.saved_usage import load_usage_counters
+from ringhold.node.replication.usage_counters import UsageCounters
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, split_expiry, split_indexes, value_of
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import Reader

@@ -28,7 +28,8 @@ from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.router import ordered_commands, router
 from ringhold.node.runtime import slices
-from ringhold.node.snapshots import brake, changed_keys, installer, live_copy, table_walk
+from ringhold.node.snapshots import brake, changed_keys, installer, table_walk
+from ringhold.node.snapshots import live_transfer as live_copy
 from ringhold.node.statemachine import journals, parts, rehearsal
 from ringhold.node.transactions import claims, coordinator, resolver, shared_claims
 

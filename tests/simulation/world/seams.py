@@ -71,7 +71,7 @@ from ringhold.node.snapshots.brake import Brake
 from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, records
 from ringhold.node.statemachine.branches import Branches

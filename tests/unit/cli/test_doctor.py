@@ -12,7 +12,7 @@ from support.ports import free_ports
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
 from ringhold.node.cli.doctor.cluster import check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 
 OF_THE_MACHINE = ("sync", "descriptors")
 

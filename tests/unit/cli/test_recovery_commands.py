@@ -13,7 +13,7 @@ import pytest
 from support.stopped_nodes import change, make_node
 
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.quorum_recovery.application import apply_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery

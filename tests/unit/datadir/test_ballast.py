@@ -15,7 +15,7 @@ from ringhold.node.datadir.disk_space import (
     DiskSpace,
     LocalDirectoryDevice,
 )
-from ringhold.node.storage.folder_lock import FolderError
+from ringhold.node.storage.directory_lock import FolderError
 
 
 @pytest.fixture

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from ringhold.node.datadir import folder_reuse
-from ringhold.node.datadir.folder import DataDirectory, Identity
-from ringhold.node.datadir.folder_reuse import reuse_directory
-from ringhold.node.storage.folder_lock import FolderError
+from ringhold.node.datadir import directory_reuse
+from ringhold.node.datadir.directory import DataDirectory, Identity
+from ringhold.node.datadir.directory_reuse import reuse_directory
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.synced_position import POSITION_FILE
 
 
@@ -111,7 +111,7 @@ def test_a_removed_node_may_have_no_engine(folder: DataDirectory) -> None:
 STEPS = [
     (Path, "rename"),
     (Path, "unlink"),
-    (folder_reuse, "sync_directory"),
+    (directory_reuse, "sync_directory"),
     (DataDirectory, "_store"),
 ]
 

@@ -13,7 +13,7 @@ from support.gossip import member
 from support.ring_nodes import node_records
 
 from ringhold.gossip.core.wire import encode
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.datadir.verification import (
     DAMAGE_FILE,
     EngineOpener,
@@ -27,8 +27,8 @@ from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOG
 from ringhold.node.process.startup import complete_adoption
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import add_checksum
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
-from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.keyspace import vote_key
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine

@@ -17,7 +17,7 @@ from support.serve_settings import node_config
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.errors import AccessDenied
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.folder import Identity
+from ringhold.node.datadir.directory import Identity
 from ringhold.node.process.environment import node_settings
 from ringhold.node.server.rest.browsers import BrowserPolicy
 from ringhold.node.shutdown.policy import StatefulSet, StopAction, decide_stop_action, parse_pod_name

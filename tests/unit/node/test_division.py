@@ -12,8 +12,8 @@ from ringhold.api.cli.errors import UsageError
 from ringhold.api.limits import MIB
 from ringhold.node.cli.doctor.machine import check_processes
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.folder import DataDirectory
-from ringhold.node.datadir.process_folders import member_directories, process_directory
+from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.datadir.process_directories import member_directories, process_directory
 from ringhold.node.process.division import DivisionRefused, count_processes, process_config, usable_cores
 
 

@@ -10,7 +10,7 @@ from support.fake_kubernetes import FakeKubernetes, body, fake_kubernetes, statu
 from support.ring_nodes import node_record
 
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.own_records.topology_store import TOPOLOGY_KEY
 from ringhold.node.process.pod import (
     MISSING_CHECKS_MIN,

@@ -6,7 +6,7 @@ import pytest
 
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
-from ringhold.node.datadir.folder import DataDirectory, Identity
+from ringhold.node.datadir.directory import DataDirectory, Identity
 from ringhold.node.process.environment import node_settings
 from ringhold.node.process.startup import open_cluster_secrets, start_generation
 from ringhold.node.process.stopping import stop_policy

@@ -16,7 +16,7 @@ from ringhold.node.peers import grpc_snapshots
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
-from ringhold.node.snapshots.live_copy import KEPT_BYTES_MIN
+from ringhold.node.snapshots.live_transfer import KEPT_BYTES_MIN
 from ringhold.node.storage.engine import EngineFailed
 
 HELLO = Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b")

@@ -10,7 +10,7 @@ import pytest
 from support.stopped_nodes import ENTRIES, GROUP, NEW, OLD, change, entry_at, known_topology, make_node, write_to
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ringhold.node.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node

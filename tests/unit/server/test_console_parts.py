@@ -22,14 +22,14 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.health_advice import HEALTH_ADVICE
 from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
-from ringhold.node.server.console.front import ConsoleOnDemand
+from ringhold.node.server.console.on_demand import ConsoleOnDemand
 from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import shown_cluster
 from ringhold.node.server.console.pages.prefixes import prefix_tree
 from ringhold.node.server.console.rendering import Templates, static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
-from ringhold.node.server.console.texts import editable_value, edited_value, key_in_form, key_text, typed_value
+from ringhold.node.server.console.value_display import editable_value, edited_value, key_in_form, key_text, typed_value
 from ringhold.node.server.http_connections import serving_http
 from ringhold.node.usage.service import unfinished_error
 from ringhold.ring.access import (

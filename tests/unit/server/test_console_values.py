@@ -11,7 +11,7 @@ from ringhold.api._internal.slicing import finished
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
 from ringhold.node.server.console.record_table import COLUMNS_MAX, record_table
-from ringhold.node.server.console.texts import Notation, editable_value, edited_value, shown_value, typed_value
+from ringhold.node.server.console.value_display import Notation, editable_value, edited_value, shown_value, typed_value
 
 DELICATE = r'{"z":12345678901234567890123,"a":1.50,"a":-0.0E+0,"n":[NaN,-Infinity],"s":"\u00e9\ud83d\/, :","e":{}}'
 DOCUMENTS = st.recursive(

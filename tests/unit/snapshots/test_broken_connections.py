@@ -14,7 +14,7 @@ from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.peers.transport import PeerAddress, SessionEnded
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch

@@ -20,7 +20,7 @@ from ringhold.node.replication.pending import NotLeader
 from ringhold.node.snapshots import brake, changed_keys, chunks
 from ringhold.node.snapshots.chunks import snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch

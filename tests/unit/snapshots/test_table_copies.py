@@ -19,7 +19,7 @@ from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
 from ringhold.node.snapshots import source as snapshot_source
 from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
 from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_copy import LiveTransfer
+from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.snapshots.table_receiver import TableReceiver
 from ringhold.node.snapshots.table_walk import TableWalk
 from ringhold.node.storage.checksums import add_checksum

@@ -4,8 +4,8 @@ from itertools import count
 
 import pytest
 
+from ringhold.node.storage.cold_reads import ColdReadDetector
 from ringhold.node.storage.memory import ColdDisk, MemoryEngine
-from ringhold.node.storage.warming import ColdReadDetector
 
 KEYS = [b"%d" % number for number in range(20)]
 

@@ -9,13 +9,13 @@ from random import Random
 import pytest
 
 from ringhold.node.storage.cache import CachedEngine
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.storage.prefetch_threads import THREADS
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.storage.synced_position import EnginePosition, PositionFile, write_position_file
-from ringhold.node.storage.warming_threads import THREADS
 
 CACHED = "cached sqlite"
 SEQUENCED = {"sequenced sqlite": "sqlite", "sequenced rocksdb": "rocksdb"}

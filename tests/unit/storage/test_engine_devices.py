@@ -12,9 +12,9 @@ from support import engine_writer
 from support.engine_writer import ExpectedRows, all_rows, last_batch_number, small_engine
 from support.skips import skip_without
 
-from ringhold.node.datadir.folder import DataDirectory
+from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineFull, WriteBatch
-from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.opening import ENGINES, open_engine
 
 MIB = 1024 * 1024

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import EngineFailed
-from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.opening import ENGINES, EngineUnavailable, open_engine
 
 

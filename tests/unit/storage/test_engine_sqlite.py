@@ -11,8 +11,8 @@ import pytest
 from sqlitedict import SqliteDict
 from support.engine_writer import log_restarts
 
+from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.folder_lock import FolderError
 from ringhold.node.storage.sqlite.connections import SqliteWriter
 from ringhold.node.storage.sqlite.engine import SqliteEngine
 from ringhold.node.storage.sqlite.settings import PAGE_BYTES, SqliteConfig

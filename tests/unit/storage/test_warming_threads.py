@@ -6,12 +6,12 @@ from contextlib import closing
 
 import pytest
 
-from ringhold.node.storage import warming_threads
+from ringhold.node.storage import prefetch_threads
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
 from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.storage.prefetch_threads import THREADS, PrefetchThreads
 from ringhold.node.storage.sqlite.connections import SqliteReader
 from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.warming_threads import THREADS, PrefetchThreads
 
 KEYS = [b"%d" % number for number in range(4 * THREADS)]
 
@@ -22,7 +22,7 @@ def without_end(key, _):
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr(warming_threads, "STALL_S_MAX", 30)
+    monkeypatch.setattr(prefetch_threads, "STALL_S_MAX", 30)
 
 
 async def test_reads_overlap():
@@ -49,7 +49,7 @@ async def test_a_short_job_passes_a_long_one(tmp_path, kind):
 
 async def test_nobody_waits_for_a_hung_disk(monkeypatch):
     """The keys of a caller who has left are dropped."""
-    monkeypatch.setattr(warming_threads, "STALL_S_MAX", 0.01)
+    monkeypatch.setattr(prefetch_threads, "STALL_S_MAX", 0.01)
     has_recovered, ended = threading.Event(), []
     with closing(PrefetchThreads(lambda _: ended.append(has_recovered.wait(20)))) as threads:
         await threads.warm(KEYS, None, 1)

@@ -7,7 +7,7 @@ from .....api._internal.documents.json_forms import parse_token, token_text
 from .....api._internal.indexes.sort_orders import split_order
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import queries_pb2
-from ..texts import key_text
+from ..value_display import key_text
 from ..visit import PageRoute, RenderedPage, Visit, page
 from .tables import ROWS_MAX, query_fields_of, table_of
 

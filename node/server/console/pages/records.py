@@ -18,7 +18,7 @@ from .....api.limits import too_large
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ....runtime.slices import with_pauses
 from ...rest.problems import malformed
-from ..texts import (
+from ..value_display import (
     INDENTED_CHARACTERS_MAX,
     SPACE_OF_JSON,
     Notation,

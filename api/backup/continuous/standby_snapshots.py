@@ -13,7 +13,7 @@ from threading import Event, Thread
 from ...client import Client
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
-from ..instants import LeasedSnapshot, begin_snapshot
+from ..snapshots import LeasedSnapshot, begin_snapshot
 from .modes import position_of
 from .moments import time_text
 

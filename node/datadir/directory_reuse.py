@@ -10,9 +10,9 @@ from pathlib import Path
 
 from ...api._internal.host.durability import sync_directory
 from ..runtime.events import EventLog
-from ..storage.folder_lock import folder_error
+from ..storage.directory_lock import folder_error
 from ..storage.synced_position import POSITION_FILE
-from .folder import DataDirectory, Identity, random_node_id
+from .directory import DataDirectory, Identity, random_node_id
 from .verification import DAMAGE_FILE, LOST_PREFIX
 
 LEFT_PREFIX = "engine.left-"

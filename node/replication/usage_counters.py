@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
-from ..own_records.saved_tallies import USAGE_COUNTER_PREFIX, SavedUsageCounter
+from ..own_records.saved_usage import USAGE_COUNTER_PREFIX, SavedUsageCounter
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import Slice
 from ..statemachine.contract import StateMachine

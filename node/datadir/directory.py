@@ -17,7 +17,7 @@ from xxhash import xxh3_64_hexdigest
 from ...api._internal.host.durability import write_durably
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
-from ..storage.folder_lock import DirectoryLock, FolderError, folder_error
+from ..storage.directory_lock import DirectoryLock, FolderError, folder_error
 
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1

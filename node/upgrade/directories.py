@@ -23,15 +23,8 @@ import msgspec
 from xxhash import xxh3_64_hexdigest
 
 from ...api._internal.host.durability import make_directory, sync_directory, write_durably
-from ..datadir.folder import (
-    IDENTITY_FILE,
-    LOCK_FILE,
-    UPGRADING_FORMAT,
-    Identity,
-    format_identity,
-    parse_identity,
-)
-from ..storage.folder_lock import DirectoryLock, FolderError
+from ..datadir.directory import IDENTITY_FILE, LOCK_FILE, UPGRADING_FORMAT, Identity, format_identity, parse_identity
+from ..storage.directory_lock import DirectoryLock, FolderError
 
 OLD_FOLDER = "format-1"
 """Keeps the old files."""

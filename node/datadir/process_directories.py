@@ -7,8 +7,8 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..storage.folder_lock import folder_error
-from .folder import Identity, read_identity
+from ..storage.directory_lock import folder_error
+from .directory import Identity, read_identity
 
 FOLDER_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
 

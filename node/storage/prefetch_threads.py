@@ -1,6 +1,6 @@
 """Threads that read rows only to bring them into the caches, so that many reads wait for the disk at once.
 
-They return no value, so they make nothing stale that a node decides. warming.py says when they are used.
+They return no value, so they make nothing stale that a node decides. cold_reads.py says when they are used.
 """
 
 import asyncio
