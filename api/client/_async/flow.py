@@ -1,6 +1,6 @@
 """Flow control for calls: coalesces concurrent lookups, and limits how many calls run at once.
 
-A *party* is a group of lookups that share one request (docs/internals/query-execution.md). A *window* is the adaptive
+The lookups of a *group* share one request (docs/internals/query-execution.md). A *window* is the adaptive
 concurrency limit of one *lane*, or kind of call (docs/internals/network.md).
 
 No wait lasts longer than a share of the call's timeout, so a call that hangs, or is interrupted, can only delay others.
@@ -47,7 +47,7 @@ async def _run_in_group(
         is_busy, group = shape.is_busy, shape.new_group(lookup, call.timeout_s)
         try:
             if is_busy:
-                await asyncio.sleep(0)  # the members of the last party have just been woken too
+                await asyncio.sleep(0)  # the lookups of the last group have just been woken too
                 if group.should_collect:
                     await signal.sleep(group.collecting_s())
                 call.spend((collected_at := traffic.now()) - began_at)
@@ -75,7 +75,7 @@ async def _result_after_group(
         try:
             return await _run_in_window(traffic, call, run)
         except TRANSIENT_ERRORS:
-            if lookup.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+            if lookup.answer is None:  # else the rest of its time was enough for the group, but not to ask again
                 raise
     return call.result_of(*lookup.answer)
 

@@ -1,7 +1,7 @@
 # Written by `make client` from _async/flow.py: change that module instead.
 """Flow control for calls: coalesces concurrent lookups, and limits how many calls run at once.
 
-A *party* is a group of lookups that share one request (docs/internals/query-execution.md). A *window* is the adaptive
+The lookups of a *group* share one request (docs/internals/query-execution.md). A *window* is the adaptive
 concurrency limit of one *lane*, or kind of call (docs/internals/network.md).
 
 No wait lasts longer than a share of the call's timeout, so a call that hangs, or is interrupted, can only delay others.
@@ -48,7 +48,7 @@ def _run_in_group(
         is_busy, group = shape.is_busy, shape.new_group(lookup, call.timeout_s)
         try:
             if is_busy:
-                time.sleep(0)  # the members of the last party have just been woken too
+                time.sleep(0)  # the lookups of the last group have just been woken too
                 if group.should_collect:
                     signal.sleep(group.collecting_s())
                 call.spend((collected_at := traffic.now()) - began_at)
@@ -76,7 +76,7 @@ def _result_after_group(
         try:
             return _run_in_window(traffic, call, run)
         except TRANSIENT_ERRORS:
-            if lookup.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+            if lookup.answer is None:  # else the rest of its time was enough for the group, but not to ask again
                 raise
     return call.result_of(*lookup.answer)
 

@@ -3,9 +3,9 @@
 `QueryService.page` checks the request and decodes its page token. The planner then calls `_answer` with a plan, which
 reads one page through the pipeline (pipeline.py) and builds the response.
 
-A *pair* is an index value with a key, and gives a match its position. A page token holds a `QueryCursor`: the chosen index,
-so that a new index does not reorder a running query, and an *edge*, which is a position between two pairs. A page reads
-forward from the edge, or backward if the token is that of a previous page.
+A *pair* is an index value with a key, and gives a match its position. A page token holds a `QueryCursor`: the chosen
+index, so that a new index does not reorder a running query, and an *edge*, which is a position between two pairs. A
+page reads forward from the edge, or backward if the token is that of a previous page.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
