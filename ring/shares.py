@@ -43,7 +43,8 @@ class ReplicaDivision:
         zone_bounds = {zone: self._mean([rules.zone_bounds(zone) for rules, _ in self.spreads]) for zone in by_zone}
         for zone, share in self._divide(by_zone, zone_bounds, total).items():
             by_host = _group_by(by_zone[zone], spread.host_of)
-            host_bounds = self._host_bounds(zone, by_host, share)
+            in_zone = [_HostBounds.of(rules, zone, share) for rules, _ in self.spreads]
+            host_bounds = {host: self._mean([bounds.of_host(host) for bounds in in_zone]) for host in by_host}
             for host, of_host in self._divide(by_host, host_bounds, share).items():
                 by_node = {node: [node] for node in by_host[host]}
                 for node, own in self._divide(by_node, dict.fromkeys(by_node, ONE_REPLICA), of_host).items():
@@ -67,10 +68,6 @@ class ReplicaDivision:
 
     def _cordoned_share(self, nodes: Iterable[int]) -> Fraction:
         return sum((self.cordoned_shares[node] for node in nodes if node in self.cordoned_shares), Fraction(0))
-
-    def _host_bounds(self, zone: int, hosts: Iterable[int], zone_share: Fraction) -> dict[int, Bounds]:
-        in_zone = [_HostBounds.of(rules, zone, zone_share) for rules, _ in self.spreads]
-        return {host: self._mean([bounds.of_host(host) for bounds in in_zone]) for host in hosts}
 
     def _mean(self, bounds: Sequence[Bounds]) -> tuple[Fraction, Fraction]:
         counts = [count for _, count in self.spreads]

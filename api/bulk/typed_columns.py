@@ -129,7 +129,9 @@ class TypedColumns:
         sample: list[Row | BadRow] = []
         held: list[Row | BadRow] = []
         size = 0
-        numbers = self._number_columns()
+        typed = {name for name, column in self._types.items() if column.kind == TypeName.NUMBER}
+        indexed = map(IndexedField.parse, self._layout.indexes)
+        numbers = typed | {field.path for field in indexed if field.kind is TypeName.NUMBER}
         for row in rows:
             sample.append(row)
             if held or self._layout.infer_types or self._is_ambiguous(row, numbers):
@@ -143,11 +145,6 @@ class TypedColumns:
         self._with_thousands_commas = {name for name, cells in columns.items() if commas_separate_thousands(cells)}
         self._infer_or_warn(columns)
         yield from held
-
-    def _number_columns(self) -> set[str]:
-        typed = {name for name, column in self._types.items() if column.kind == TypeName.NUMBER}
-        indexed = map(IndexedField.parse, self._layout.indexes)
-        return typed | {field.path for field in indexed if field.kind is TypeName.NUMBER}
 
     def _is_ambiguous(self, row: Row | BadRow, names: set[str]) -> bool:
         if isinstance(row, BadRow):

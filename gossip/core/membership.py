@@ -179,7 +179,8 @@ class Membership:
                 self._push_at = now
                 effects = self._update_local(replace(self._local, state=MemberState.LEFT))
             case MemberRemoved(node_id):
-                effects = self._remove(node_id)
+                self._removed[node_id] = None
+                effects = self._forget(node_id)
             case Started():
                 self._probe_at = now + self._config.probe_interval_s * self._rng.random()
                 self._push_pull_at = now + self._config.push_pull_interval_s * self._rng.random()
@@ -613,10 +614,6 @@ class Membership:
         before, self._local = self._local, after
         self._broadcast(MemberUpdate(after))
         return [ReportChange(before, after)]
-
-    def _remove(self, node_id: str) -> list[Effect]:
-        self._removed[node_id] = None
-        return self._forget(node_id)
 
     def _forget(self, node_id: str) -> list[Effect]:
         member = self._table.remove(node_id)

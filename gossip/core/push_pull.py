@@ -32,7 +32,9 @@ class PushPullView:
         `covered` is the last id that the answer includes if there are too many members for one message.
         """
         digests = {digest.node_id: digest for digest in request.digests}
-        newer = [update for update in self._in_page(request) if self._is_newer(update.member, digests)]
+        rest = ((node_id, update) for node_id, update in self._updates.items() if node_id > request.after)
+        in_page = [update for node_id, update in rest if not request.until or node_id <= request.until]
+        newer = [update for update in in_page if self._is_newer(update.member, digests)]
         covered = newer[UPDATES_MAX - 1].member.node.id if len(newer) > UPDATES_MAX else request.until
         wanted = tuple(
             digest.node_id
@@ -40,10 +42,6 @@ class PushPullView:
             if self._is_older(digest) and (not covered or digest.node_id <= covered)
         )
         return PushPullAck(self._local, tuple(newer[:UPDATES_MAX]), wanted, covered)
-
-    def _in_page(self, request: PushPull) -> list[MemberUpdate]:
-        rest = ((node_id, update) for node_id, update in self._updates.items() if node_id > request.after)
-        return [update for node_id, update in rest if not request.until or node_id <= request.until]
 
     @staticmethod
     def _is_newer(member: Member, digests: Mapping[str, Digest]) -> bool:

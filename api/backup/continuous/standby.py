@@ -147,16 +147,13 @@ class Standby:
                     changes_since(destination, point, whole.name, whole.marker, changes)
                 self._check_limits(point, changes, observe)
                 return changes
-        chain = self._read_state(destination, point, observe)
+        # If the base of the point is damaged, the newest intact one before it is used.
+        chain = chain_to(
+            TimelineReader(destination), point, self._events.note, check=partial(self._verified, point, observe)
+        )
         if whole is not None:
             self._events.note(f"no intact restore points follow {time_text(whole.created_ms)}: comparing all records")
         return chain
-
-    def _read_state(self, destination: BackupDestination, point: BackupPoint, observe: Observer) -> PointChain:
-        """The whole state at a restore point. If its base is damaged, the newest intact one before it is used."""
-        return chain_to(
-            TimelineReader(destination), point, self._events.note, check=partial(self._verified, point, observe)
-        )
 
     def _verified(self, point: BackupPoint, observe: Observer, chain: PointChain) -> PointChain:
         chain.pin()
