@@ -933,7 +933,9 @@ class Replica(Generic[Pending]):
             if self._conflicts_with_committed(message, entries):
                 return
         elif self.log.term(previous) != message.log_term:
-            self._reject_append(source, message)
+            hint = self.log.find_conflict_by_term(previous, message.log_term)
+            hint_term = self.log.term(hint) or 0
+            self._reply(source, message, APPEND_RESPONSE, rejected=True, index=previous, hint=hint, log_term=hint_term)
             return
         self._leader_first_index = 0
         last_new = previous + len(entries)
@@ -966,11 +968,6 @@ class Replica(Generic[Pending]):
             return True
         committed = entries[: self.commit_index - previous]
         return bool(committed) and any(log.term(entry.index) not in (None, entry.term) for entry in committed)
-
-    def _reject_append(self, source: str, message: RaftMessage) -> None:
-        hint = self.log.find_conflict_by_term(message.index, message.log_term)
-        hint_term = self.log.term(hint) or 0
-        self._reply(source, message, APPEND_RESPONSE, rejected=True, index=message.index, hint=hint, log_term=hint_term)
 
     def _accept_entry(self, entry: Entry) -> None:
         """Appends an entry of the leader. Removes a conflicting one, and all that follow it (section 3.5)."""

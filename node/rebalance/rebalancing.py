@@ -75,7 +75,31 @@ class Rebalancing:
             clock=clock,
             log=log,
         )
-        self._connect_healing(context, membership, replication, router, run_in_thread)
+        self.witness = Witness(
+            node_id=node_id,
+            feature_level_max=settings.feature_level_max,
+            topology_store=store,
+            member=gossip.member,
+            liveness=replication.liveness,
+            reserve=replication.admission.reserve,
+            clock=clock,
+        )
+        self.healer = Healer(
+            topology_changes=changes,
+            placement_collector=collector,
+            witness=self.witness,
+            router=router,
+            run_in_thread=run_in_thread,
+            log=log,
+            warn=context.warn,
+        )
+        self.healing_forecast = HealingForecast(
+            topology_changes=changes,
+            placement_collector=collector,
+            run_in_thread=run_in_thread,
+            clock=clock,
+            warn=context.warn,
+        )
         self.replica_gc = ReplicaGarbageCollector(
             node_id=node_id, replica_set=replica_set, topology_store=store, router=router, clock=clock
         )
@@ -87,40 +111,6 @@ class Rebalancing:
             members=gossip.members,
             clock=clock,
             log=log,
-        )
-
-    def _connect_healing(
-        self,
-        context: NodeContext,
-        membership: ClusterMembership,
-        replication: Replication,
-        router: Router,
-        run_in_thread: RunInThread,
-    ) -> None:
-        self.witness = Witness(
-            node_id=context.settings.node.id,
-            feature_level_max=context.settings.feature_level_max,
-            topology_store=context.topology_store,
-            member=membership.gossip.member,
-            liveness=replication.liveness,
-            reserve=replication.admission.reserve,
-            clock=context.clock,
-        )
-        self.healer = Healer(
-            topology_changes=self.topology_changes,
-            placement_collector=self.placement_collector,
-            witness=self.witness,
-            router=router,
-            run_in_thread=run_in_thread,
-            log=context.log,
-            warn=context.warn,
-        )
-        self.healing_forecast = HealingForecast(
-            topology_changes=self.topology_changes,
-            placement_collector=self.placement_collector,
-            run_in_thread=run_in_thread,
-            clock=context.clock,
-            warn=context.warn,
         )
 
     def wake(self) -> None:

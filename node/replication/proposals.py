@@ -177,14 +177,11 @@ class Proposals:
         return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
     def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
-        self._expect(group, command)
-        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
-        return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
-
-    def _expect(self, group: int, step: ParsedCommand) -> None:
         machine = self._replica_set.state_machines[group]
         assert isinstance(machine, RecordStateMachine), "the queue of locks has taken a step for the system group"
-        machine.expect(step)
+        machine.expect(command)
+        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
+        return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
 
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None

@@ -229,36 +229,31 @@ class Replication:
         )
         self.instant_sweeper = InstantSweeper(replica_set=replica_set, proposals=self.proposals, support=support)
         self.log_clocks = LogClocks(replica_set=replica_set, support=support, write_loop=write_loop)
-        self.inbox, self.liveness = self._make_peer_parts(transport)
+        heartbeats = Heartbeats(support, self._replicas.values)
+        self.inbox = RaftInbox(
+            clock=clock,
+            support=support,
+            replica_set=replica_set,
+            heartbeats=heartbeats,
+            log_clocks=self.log_clocks,
+            write_loop=write_loop,
+        )
+        self.liveness = Liveness(
+            node_id=self._node_id,
+            replicas=self._replicas,
+            publish=publish,
+            clock=clock,
+            rng=rng,
+            support=support,
+            heartbeats=heartbeats,
+            log_clocks=self.log_clocks,
+            transfers=transfers,
+            transport=transport,
+        )
         self.membership_changes = MembershipChanges(
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
         )
         self._expiry = RecordExpiry(engine=engine, replica_set=replica_set, proposals=self.proposals)
-
-    def _make_peer_parts(self, transport: RaftTransport) -> tuple[RaftInbox, Liveness]:
-        """The receiver and the sender of heartbeats."""
-        heartbeats = Heartbeats(self._support, self._replicas.values)
-        inbox = RaftInbox(
-            clock=self._clock,
-            support=self._support,
-            replica_set=self.replica_set,
-            heartbeats=heartbeats,
-            log_clocks=self.log_clocks,
-            write_loop=self.write_loop,
-        )
-        liveness = Liveness(
-            node_id=self._node_id,
-            replicas=self._replicas,
-            publish=self._publish,
-            clock=self._clock,
-            rng=self._rng,
-            support=self._support,
-            heartbeats=heartbeats,
-            log_clocks=self.log_clocks,
-            transfers=self.transfers,
-            transport=transport,
-        )
-        return inbox, liveness
 
     def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:
         return Replica(

@@ -311,7 +311,8 @@ class WriteLoop:
             self._complete(applied)
             self.has_applied.set()
         for group, failure, pending in failed:
-            self._abandon(pending)
+            for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
+                self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
             if failure is not None and group in self._replicas:
                 self.publish(ApplyingFailed(group, failure.reason, is_damage=failure.is_damage))
         if self._sync_task is None and (stored or self._next_sync_callbacks):
@@ -357,10 +358,6 @@ class WriteLoop:
         self._send_outbox()  # now, so that the followers work in parallel with this write
         self._applier.compact_logs(replicas, batch, size)
         return stored
-
-    def _abandon(self, pending: Iterable[PendingCommand]) -> None:
-        for command in pending:  # it is committed, so other replicas apply it: the outcome is unknown here
-            self._admission.complete(command, LeadershipLost("the leader can't apply its log"))
 
     def _complete(self, applied: Sequence[AppliedEntry]) -> None:
         """Answer the commands of applied entries. The engine write has returned, so reads see their effects (P4)."""
@@ -474,7 +471,8 @@ class WriteLoop:
         if self._outbox is not None:
             self._outbox += ready.messages
         elif ready.messages:
-            self._post(ready.messages)
+            for target, message in ready.messages:
+                self._transport.post(target, message)
         if ready.confirmed_reads or ready.rejected_reads:
             self._answer_reads(replica, ready)
         if ready.rejected_commands or ready.unknown_commands:
@@ -543,10 +541,6 @@ class WriteLoop:
     def send(self, peer_id: str, message: RaftMessage) -> None:
         """Send a message on behalf of a replica that does not exist here."""
         self._transport.post(peer_id, message)
-
-    def _post(self, messages: Iterable[Outbound]) -> None:
-        for target, message in messages:
-            self._transport.post(target, message)
 
     def _send_outbox(self) -> None:
         """Send the collected messages, in the callback that made them: no heartbeat or new session has come since."""

@@ -38,7 +38,9 @@ class LogRateLimit:
     def admit(self, key: str, now: float) -> int | None:
         """Return None if the event must not be logged, otherwise how many were skipped since it was last logged."""
         if key not in self._repetitions and len(self._repetitions) >= KEYS_MAX:
-            self._forget_old(now)
+            old = [other for other, each in self._repetitions.items() if now - each.last_at >= RESET_S]
+            for other in old:
+                del self._repetitions[other]
             key = key if len(self._repetitions) < KEYS_MAX else ""
         known = self._repetitions.get(key)
         if known is None or now - known.last_at >= RESET_S:
@@ -58,8 +60,3 @@ class LogRateLimit:
         skipped = self.admit(key, now)
         if skipped is not None:
             write(event, **figures, skipped=skipped)
-
-    def _forget_old(self, now: float) -> None:
-        old = [key for key, known in self._repetitions.items() if now - known.last_at >= RESET_S]
-        for key in old:
-            del self._repetitions[key]

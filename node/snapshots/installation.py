@@ -135,7 +135,9 @@ class Installation:
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
         if part:
             size, last_key = part.row_bytes, part.last_key
-            self._count_part(part)
+            self.rows += part.rows
+            self.tables += part.ends_table
+            self.table_offset = 0 if part.ends_table else part.offset + len(part.content)
         self.bytes += size
         batch.is_dense = min(batch.changes, default=b"") > self.highest_key
         self.is_behind_walk = last_key <= self.highest_key
@@ -146,11 +148,6 @@ class Installation:
         self.file_share.CopyFrom(chunk.file_share)
         self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
         return batch
-
-    def _count_part(self, part: TablePart) -> None:
-        self.rows += part.rows
-        self.tables += part.ends_table
-        self.table_offset = 0 if part.ends_table else part.offset + len(part.content)
 
     def extrapolated_bytes(self, engine_bytes: int, expected_ratio: float) -> int:
         """The space for the whole snapshot, judged by the growth of the engine: it may compress unusually badly."""

@@ -160,7 +160,9 @@ class RecordStateMachine:
         progress = self._progress
         if state.postponed_records:
             # The slice ends even if these are the last rows, so that waiting queries run before the next command.
-            self._write_postponed(staged)
+            changed_before = staged.cost.changed
+            self._index_rows.catch_up(progress, staged)
+            staged.changed_by.append((progress.last_run, staged.cost.changed - changed_before))
             is_finished = False
         else:
             is_finished = self._run_all(commands, staged)
@@ -195,11 +197,6 @@ class RecordStateMachine:
             if self.state.postponed_records:  # the next command may read the index
                 return False
         return not self.state.history_until_ms or self.history.evict(progress.history_changes, staged)
-
-    def _write_postponed(self, staged: StagedBatch) -> None:
-        changed_before = staged.cost.changed
-        self._index_rows.catch_up(self._progress, staged)
-        staged.changed_by.append((self._progress.last_run, staged.cost.changed - changed_before))
 
     def parse(self, index: int, entry: LogEntry) -> None:
         """See `StateMachine`."""

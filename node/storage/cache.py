@@ -53,7 +53,11 @@ class CachedEngine:
             return cached
         value = self._engine.get(key)
         if value is not None and len(value) <= CACHED_ROW_BYTES_MAX:
-            self._insert(key, value)
+            self._rows[key] = value
+            self._first_bytes.add(key[:1])
+            self._bytes += entry_bytes(key, value)
+            while self._bytes > self._bytes_max:
+                self._evict(next(iter(self._rows)))
         return value
 
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
@@ -86,13 +90,6 @@ class CachedEngine:
     def close(self) -> None:
         self._rows.clear()
         self._engine.close()
-
-    def _insert(self, key: bytes, value: bytes) -> None:
-        self._rows[key] = value
-        self._first_bytes.add(key[:1])
-        self._bytes += entry_bytes(key, value)
-        while self._bytes > self._bytes_max:
-            self._evict(next(iter(self._rows)))
 
     def _invalidate(self, batch: WriteBatch) -> None:
         rows = self._rows

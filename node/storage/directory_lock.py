@@ -42,17 +42,14 @@ class DirectoryLock:
             os.ftruncate(self._file, 0)
             os.pwrite(self._file, f"{os.getpid()}\n".encode(), 0)
         except BlockingIOError as error:
-            holder = self._holder()
+            # The holder's id is missing for a moment after it took the lock.
+            number = os.pread(self._file, 20, 0).strip().decode(errors="replace")
+            holder = f"process {number}" if number else "another process"
             self.release()
             raise FolderInUse(f"the data directory {self._folder} is in use by {holder}") from error
         except OSError as error:
             self.release()
             raise folder_error(self._folder, error) from error
-
-    def _holder(self) -> str:
-        """Name the process that holds the lock. Its id is missing for a moment after the lock was taken."""
-        number = os.pread(self._file, 20, 0).strip().decode(errors="replace")
-        return f"process {number}" if number else "another process"
 
     def release(self) -> None:
         """Release the lock. The file stays: otherwise two processes could lock different files of the same name."""

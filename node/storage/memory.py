@@ -62,16 +62,13 @@ class Rows:
         """Store a value, or remove the row if it is None. Returns the previous value."""
         before = self._content.get(key)
         if value is None:
-            self._remove(key)
+            if self._content.pop(key, None) is not None:
+                del self._keys[bisect_left(self._keys, key)]
             return before
         if before is None:
             insort(self._keys, key)
         self._content[key] = value
         return before
-
-    def _remove(self, key: bytes) -> None:
-        if self._content.pop(key, None) is not None:
-            del self._keys[bisect_left(self._keys, key)]
 
     def bytes(self) -> int:
         return sum(len(key) + len(value) for key, value in self._content.items())

@@ -51,7 +51,8 @@ async def page_after(
             found = await read(spec.with_limits(matches_max=skip + wanted))
         else:  # each read of a sort examines all records, so it skips all at once
             count = skip if spec.result.sorting else min(skip, limits.page_items_max)
-            found = await read(_of_pairs(spec, count))
+            pairs_only = QuerySpec(spec.source, spec.limits, spec.test, Output(sorting=spec.result.sorting))
+            found = await read(pairs_only.with_limits(matches_max=count))
         found.add_work(earlier)
         earlier, page = found, found.page
         if passed := page.matches[:skip]:
@@ -62,8 +63,3 @@ async def page_after(
             return Skipped(found, edge, skip)
         assert page.resume is not None, "a page that is not the last one has an end"
         spec = spec.with_page_bounds(bounds_after(spec.page_bounds, page.resume, descending=descending))
-
-
-def _of_pairs(spec: QuerySpec, count: int) -> QuerySpec:
-    pairs = Output(sorting=spec.result.sorting)
-    return QuerySpec(spec.source, spec.limits, spec.test, pairs).with_limits(matches_max=count)

@@ -54,14 +54,11 @@ class SqliteWriter:
         self._thread = self._dict.conn
         with ExitStack() as opened:
             opened.callback(self.close)
-            self._use_simple_queue()
+            # sqlitedict's `Queue` is written in Python, which makes each hand-over to the thread costlier.
+            replaced, self._thread.reqs = self._thread.reqs, SimpleQueue()
+            replaced.put(("", (), None, None))  # an empty statement, in case the thread is already waiting there
             configure(self.run, {**PRAGMAS, "journal_mode": "wal", "cache_size": -cache_bytes // KIB})
             opened.pop_all()
-
-    def _use_simple_queue(self) -> None:
-        """sqlitedict's `Queue` is written in Python, which makes each hand-over to the thread costlier."""
-        replaced, self._thread.reqs = self._thread.reqs, SimpleQueue()
-        replaced.put(("", (), None, None))  # an empty statement, in case the thread is already waiting there
 
     def commit(self, statements: Iterable[Statement]) -> None:
         """Run statements in one transaction, which Python begins before the first INSERT, REPLACE or DELETE.
