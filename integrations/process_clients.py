@@ -1,7 +1,7 @@
 """Provides the clients of framework backends, and replaces them when their cluster is recreated.
 
-A client belongs to one cluster for good (P10). An application replaces its own client when the cluster is recreated, but
-it can't replace that of a framework's backend. So a backend has a `Connection`, which does that for it.
+A client belongs to one cluster for good (P10). An application replaces its own client when the cluster is recreated,
+but it can't replace that of a framework's backend. So a backend has a `Connection`, which does that for it.
 
 The operation then restarts from its beginning, so a value read from the old cluster is never written to the new one.
 """

@@ -39,7 +39,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/retry_state.py: MutationRetryState",
     "integrations/langgraph/saver.py: RingholdSaver",
     "integrations/langgraph/store.py: RingholdStore",
-    "node/server/http2/call.py: Call",
+    "node/server/http2/call.py: GrpcCall",
     "testing/local_cluster.py: LocalCluster",
 }
 """Programs write `Client("host:port")`, `LocalCluster(3)` and, as with LangGraph's own, `RingholdSaver(client)`.

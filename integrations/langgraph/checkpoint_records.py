@@ -236,11 +236,12 @@ class CheckpointRecords:
     def _run_value(self, run: str) -> bytes:
         return f"{self._prefix}{{{key_part(run)}}}".encode()
 
+    def _checkpoint_prefix(self, address: Address) -> str:
+        return f"{self._scope(address.thread, address.namespace).decode()}{key_part(address.id)}/"
+
     def _key(self, envelope: Envelope) -> str:
         name = "checkpoint" if envelope.task is None else f"tasks/{key_part(envelope.task)}"
-        address = envelope.address
-        scope = self._scope(address.thread, address.namespace).decode()
-        return f"{scope}{key_part(address.id)}/{name}"
+        return self._checkpoint_prefix(envelope.address) + name
 
     def _chunk_keys(self, envelope: Envelope) -> list[str]:
         return [f"{self._folder(envelope.address)}chunks/{envelope.digest}/{n}" for n in range(envelope.chunks)]

@@ -63,8 +63,8 @@ def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
 async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     """Make the node a member of the plan's cluster, durably on return.
 
-    Raises UnusableDirectory if the plan does not fit; then nothing was changed. After EngineFailed or OSError the call can
-    be repeated.
+    Raises UnusableDirectory if the plan does not fit; then nothing was changed. After EngineFailed or OSError the call
+    can be repeated.
     """
     if is_plan_pending(node, plan):
         for group in plan.groups:

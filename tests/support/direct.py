@@ -23,7 +23,7 @@ IDENTITY = ("0123456789abcdef", "a")
 
 
 @dataclass
-class DirectServer:
+class ListeningServer:
     front: DirectServer
     port: int
 
@@ -31,7 +31,7 @@ class DirectServer:
 @asynccontextmanager
 async def direct_server(
     calls: Dispatcher, limits: Limits | None = None, *, context: ssl.SSLContext | None = None, **given
-) -> AsyncIterator[DirectServer]:
+) -> AsyncIterator[ListeningServer]:
     """`given` replaces arguments of `DirectServer`."""
     usual = {"identity": lambda: IDENTITY, "limits": limits or Limits(), "memory": MemoryBudget()}
     arguments = usual | given
@@ -40,7 +40,7 @@ async def direct_server(
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)  # the system's default may hold megabytes
         async with serving_http(web.Application(), no_rest, [listener], context, arguments["memory"], front):
             try:
-                yield DirectServer(front, listener.getsockname()[1])
+                yield ListeningServer(front, listener.getsockname()[1])
             finally:
                 await front.stop(0)
 
