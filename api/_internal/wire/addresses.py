@@ -90,4 +90,4 @@ def is_wildcard(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    return host in {"localhost", "::1"} or host.startswith("127.")
+    return host in {"localhost", "::1"} or (host.startswith("127.") and NUMBERS.fullmatch(host) is not None)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api._internal.wire.addresses import InvalidAddress, parse_address
+from ringhold.api._internal.wire.addresses import InvalidAddress, is_dns_name, is_loopback, parse_address
 
 
 def test_addresses() -> None:
@@ -25,3 +25,10 @@ def test_invalid_addresses() -> None:
         with pytest.raises(InvalidAddress) as caught:
             parse_address(text)
         assert repr(text) in str(caught.value)
+
+
+def test_a_name_that_begins_like_a_loopback_address_is_a_name() -> None:
+    """It can resolve to any machine, so the rules for remote addresses apply."""
+    for host in ("127.example.com", "127.0.0.1.example.com"):
+        assert (is_loopback(host), is_dns_name(host)) == (False, True)
+    assert all(map(is_loopback, ("127.0.0.1", "127.8.9.10", "localhost", "::1")))
