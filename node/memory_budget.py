@@ -134,12 +134,13 @@ def default_budget_bytes(root: Path = Path("/")) -> int:
     """The budget of a node without the setting. `root` is that of the file system."""
     machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     limit = min(cgroup_limits(root), default=machine)
+    # Without a limit, a small machine gives more than its ratio: 1 GiB, or half of its memory if that is less.
     share = limit * CGROUP_RATIO if limit < machine else max(machine * MACHINE_RATIO, min(machine / 2, 1_024 * MIB))
     return max(BUDGET_BYTES_MIN, int(share))
 
 
 def cgroup_limits(root: Path) -> Iterator[int]:
-    """The memory limits of this process's cgroup and of those above it, in both versions. None on other systems."""
+    """The memory limits of this process's cgroup and of those above it, in both versions. Empty on other systems."""
     for folder in cgroup_directories(root, "memory"):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             with suppress(OSError, ValueError):  # no such cgroup here, the other version, or "max"

@@ -138,7 +138,11 @@ class NodeParts:
 
 
 class RunningNode:
-    """All parts of a node. Nothing runs before `start`, and nothing is left running after `stop`."""
+    """All parts of a node. Nothing runs before `start`, and nothing is left running after `stop`.
+
+    The constructor builds the parts. `_run` then joins a cluster, opens the groups, waits for their leaders and begins
+    to serve. `begin_drain` ends that. Packages tell each other of changes through `_handle_event`.
+    """
 
     def __init__(self, settings: NodeSettings, parts: NodeParts) -> None:
         self.settings = settings
@@ -297,7 +301,7 @@ class RunningNode:
         self.peer_service = PeerService(self._peer_handlers(), self.supervisor)
 
     def _peer_handlers(self) -> dict[str, PeerHandler]:
-        """What answers each kind of request from another node."""
+        """The handler of each kind of request from another node. Packed Gets and Sets bypass them: see `start`."""
         router, leader, rebalancing = self.gateway.router, self.gateway.leader, self.rebalancing
         placements, changes = rebalancing.placements, rebalancing.topology_changes
         return {
@@ -333,14 +337,13 @@ class RunningNode:
         }
 
     async def start(self, peer_server: RequestServer | None = None) -> None:
-        """Start all loops. `is_ready` becomes true when the node serves requests.
-
-        `peer_server`, if given, is a wrapper around `peer_service`.
-        """
+        """Start all loops; `is_ready` becomes true later. `peer_server`, if given, wraps `peer_service`."""
         self.membership.save_start()
         inbox, source = self.replication.inbox, self.snapshots.source
         server = peer_server or self.peer_service
-        leader, riders = self.gateway.leader, [self.topology_contact]
+        leader, riders = self.gateway.leader, [self.topology_contact]  # a rider adds its fields to the heartbeats
+        # Small Gets and Sets from other nodes arrive *packed*, and go straight to `leader.read_now` and `propose_now`.
+        # Only those that it declines reach `server`, like all other requests.
         self.peering.start(server=server, groups=inbox, snapshots=source, riders=riders, packed_server=leader)
         await self.membership.gossip.start()
         self.supervisor.spawn("startup", self._run())

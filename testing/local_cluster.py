@@ -70,7 +70,7 @@ class LocalCluster:
         self._reservations: list[socket.socket] = []
         self._folder: Path | None = None
         self._kept_indexes: Sequence[DeclaredIndex] = ()
-        self._replacements = 0
+        self._replacements = 0  # how often `reset` has replaced the cluster; the pytest plugin reads it
         if IS_POSIX:
             disown = weakref.WeakMethod(self._disown)
             os.register_at_fork(after_in_child=lambda: (method := disown()) and method())

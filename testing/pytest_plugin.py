@@ -33,13 +33,14 @@ class ClientRedirection:
     """Sends clients without explicit endpoints to the test cluster, even if they already exist.
 
     It lasts until a test without `ringhold_cluster` begins, so it covers wider fixtures and background threads too.
+    A *wider* fixture has a scope above "function". A *stray* call went to another cluster, and gets a warning.
     """
 
     def __init__(self) -> None:
         self.cluster: LocalCluster | None = None
         self.is_running = False
         """Whether the cluster is up. False while a project's own cluster fixture waits for its dependencies."""
-        self.is_wanted = False
+        self.is_wanted = False  # whether clients are to be redirected now
         self.shared_fixtures: set[str] = set()
         """The fixtures of the tests that use `ringhold_cluster`."""
         self.expects_stray_calls = False
@@ -137,7 +138,7 @@ def pytest_unconfigure() -> None:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> Generator[None, Any, None]:
-    """Redirects the backends as soon as the cluster runs, also if a project has its own fixture of that name."""
+    """Wraps every fixture's setup. Redirects the backends once the cluster runs, also if a project overrides it."""
     if fixturedef.argname == SESSION_CLUSTER:
         outcome = yield
         if outcome.excinfo is None:

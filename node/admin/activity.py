@@ -48,7 +48,7 @@ class KeyLoadSamples:
 
     def __init__(self, now: float) -> None:
         self._reported_from = now + WINDOW_S
-        self._all = HeavyHitters[None](now)
+        self._all = HeavyHitters[None](now)  # one item, for the total rate
         self._partitions = HeavyHitters[int](now)
         self._tags = HeavyHitters[bytes](now)
 
@@ -124,7 +124,7 @@ class ActivityLog:
         now, limit, totals = self._clock.now(), min(limit, LIMIT_MAX), self._totals()
         totals.name, totals.slow_requests = self._node_name, self._slow_count
         report = ActivityResponse(nodes=[totals])
-        for (key, is_write), rate in self.keys.rates(now)[: 2 * limit]:
+        for (key, is_write), rate in self.keys.rates(now)[: 2 * limit]:  # a key may have a read and a write item
             report.hot_keys.add(key=key, reads_per_s=0 if is_write else rate, writes_per_s=rate if is_write else 0)
         for caller, rate in self.callers.rates(now)[:limit]:
             report.heavy_callers.add(caller=caller, operations_per_s=rate)
@@ -168,7 +168,7 @@ class ActivityCollector:
             is_outdated = isinstance(error, RingholdError) and error.reason == "UNKNOWN_REQUEST"
             return SilentNode(name=node.name, is_outdated=is_outdated)
         longest = max(len(report.slow_requests), len(report.hot_keys), len(report.heavy_callers))
-        if [each.name for each in report.nodes] != [node.name] or longest > 2 * limit:
+        if [each.name for each in report.nodes] != [node.name] or longest > 2 * limit:  # a malformed report
             return SilentNode(name=node.name)
         return report
 

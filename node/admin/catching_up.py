@@ -28,8 +28,8 @@ class CatchingUp:
     """Checks on demand whether the local replicas have caught up.
 
     Once the node has caught up, elections and moves do not count against it, because one failure elsewhere causes these
-    on all nodes at once. It starts over if it is cut off, or loses a replica that it had. Later lag counts
-    against only one node at a time.
+    on all nodes at once. It starts over if it is cut off, or loses a replica that it had. Later lag counts against only
+    one node at a time. A replica is *working* if `Replica.standing_of` says that it can stand in for a failed one.
     """
 
     def __init__(self, *, context: NodeContext, replication: Replication, is_alive: Callable[[str], bool]) -> None:
@@ -104,6 +104,7 @@ class CatchingUp:
 
     def _what_is_missing(self, topology: Topology, targeted: Iterable[int], *, is_patient: bool) -> str:
         # A replica that is moving away still counts for its quorum. One that was removed meanwhile finds no leader.
+        """Why this node has not caught up yet, or empty. `is_patient`: it has waited for less than PATIENCE_S."""
         replicas = self._replica_set.replicas
         followed = [
             group

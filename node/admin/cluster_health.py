@@ -61,7 +61,9 @@ class ClusterReport:
     """What the nodes have reported for one status request.
 
     `descriptions` has the nodes that answered, and `members` those that gossip knows, both by node id. `led` has the
-    groups whose leaders serve requests. `voters` has the current voters of the groups that are not at their targets.
+    groups whose leaders serve requests. `voters` has the current voters of the groups that are not at their targets,
+    and `joint_halves` the old and the new voters of those in a joint configuration, which needs a majority of both.
+    A *blocker* is a reason that a node reports for not accepting leaderships.
     """
 
     topology: Topology
@@ -199,7 +201,7 @@ def judge_health(report: ClusterReport) -> tuple[cluster_pb2.ClusterHealth, list
 
     Moves and nodes that are joining, leaving or cordoned are no problem while every partition has its replicas.
     """
-    problems = sorted(find_problems(report), key=lambda problem: -problem[0])
+    problems = sorted(find_problems(report), key=lambda problem: -problem[0])  # worse health has a higher number
     health = problems[0][0] if problems else HEALTHY
     return health, [cluster_pb2.HealthProblem(reason=reason, message=message) for _, reason, message in problems]
 
@@ -220,11 +222,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from mode_problems(report)
     yield from abandoned_snapshot_problems(report)
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
-        yield (
-            HEALTHY,
-            reason,
-            message,
-        )  # every request is served, and an upgrade must not wait for an application's keys
+        yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for hot keys
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -521,8 +519,8 @@ def listed(things: Sequence[object], shown_max: int = NAMES_SHOWN_MAX) -> str:
     ('1, 2', '0, 1, 2, 3, 4, 5, 6, 7 and 2 more')
     """
     shown = ", ".join(map(str, things[:shown_max]))
-    rest = len(things) - shown_max
-    return f"{shown} and {rest} more" if rest > 0 else shown
+    omitted = len(things) - shown_max
+    return f"{shown} and {omitted} more" if omitted > 0 else shown
 
 
 def describe_healing(

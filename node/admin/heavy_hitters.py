@@ -52,6 +52,7 @@ class HeavyHitters(Generic[Counted]):
         return [(item, count / seconds) for item, count in counts.most_common()]
 
     def _advance(self, now: float) -> None:
+        """Begin a new window if the current one is over. After two or more, the previous one is empty too."""
         if passed := int((now - self._current_from) / WINDOW_S):
             self._previous, self._current = self._current if passed == 1 else {}, {}
             self._current_from += passed * WINDOW_S

@@ -29,7 +29,7 @@ USER_NAMED_FROM_RATIO = 0.25
 
 
 class FullestTable(NamedTuple):
-    """The fullest table of request outcomes: its used fraction, its partition, and the user with the largest part."""
+    """The fullest table of request outcomes (`dedupe`): its used fraction, its partition, and its largest user."""
 
     ratio: float = 0.0
     partition: int = 0

@@ -45,14 +45,11 @@ class QuotaCommands:
     async def change(
         self, request: usage_pb2.ChangeQuotaRequest, deadline: float, author: Author | None = None
     ) -> usage_pb2.ChangeQuotaResponse:
-        """Commit a change, and wait until the live nodes know it.
-
-        Raises InvalidRequest, AccessDenied, ChangeRefused, Unsupported and Unavailable.
-        """
+        """Commit a change, and wait until the live nodes know it. Raises as `_commit`, InvalidRequest, Unsupported."""
         if not request.HasField("bytes_max") and not request.remove:
             raise change_invalid("a change of a quota has either `bytes_max` or `remove`")
         try:
-            Quota(request.prefix, request.bytes_max)
+            Quota(request.prefix, request.bytes_max)  # only to validate them
         except InvalidTopology as error:
             raise change_invalid(str(error)) from error
         if (level := self._store.topology.feature_level) < QUOTAS_LEVEL:

@@ -119,7 +119,7 @@ class QuotaSums:
                 before = [each.used_bytes for each in self.uses()]
                 await self.refresh()
                 uses = self.uses()
-                is_idle = before == [each.used_bytes for each in uses if each.age_s is not None]
+                is_idle = before == [each.used_bytes for each in uses if each.age_s is not None]  # and fully counted
                 pause_s = IDLE_INTERVAL_S if is_idle else BUSY_INTERVAL_S
                 pause_s *= max(1.0, len(self._node_ids()) / NODES_PER_INTERVAL)
             with suppress(TimeoutError):
@@ -138,7 +138,7 @@ class QuotaSums:
             for reply in replies.values():
                 self._take(reply.quota_tallies, asked_at)
             self._enforce()
-            if quotas is self.quotas:
+            if quotas is self.quotas:  # else `adopt` has changed them meanwhile, and the next round must not be skipped
                 self._round_ended_at = self._clock.now()
 
     def _node_ids(self) -> list[str]:

@@ -31,8 +31,7 @@ LEADER_REFRESH_S_MAX = 0.3
 """How long `topology` waits for nodes to report their leaders. After that it uses the leaders that are cached."""
 
 ELECTION_GRACE_S = 0.2
-"""If groups have no leader, `status` asks again after this time. It is enough for a leadership transfer, but not for an
-election after a failure."""
+"""If groups have no leader, `status` asks again after this. Enough for a leadership transfer, not for a failover."""
 
 HEALTH = {
     DAMAGED: cluster_pb2.REPLICA_HEALTH_DAMAGED,
@@ -200,7 +199,7 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
     return cluster_pb2.NodeStatus(
         node=node,
         reachable=True,
-        partitions_led=sum(1 for led in described.led_groups if led.group),
+        partitions_led=sum(1 for led in described.led_groups if led.group),  # group 0 is the system group
         replicas=described.replicas,
         keys=described.keys,
         bytes=described.bytes,

@@ -1,6 +1,7 @@
-"""Keeps the old names working: those of settings, and of the keys in the files of `recover`.
+"""Keeps old command lines and files working. See docs/reference/deprecated.md.
 
-See docs/reference/deprecated.md.
+It maps the old names of settings and of the keys in the files of `recover`. For a local cluster that is started without
+a cluster secret, `secret_of_local_cluster` also creates or finds one in the user's state directory.
 """
 
 import os

@@ -50,12 +50,10 @@ class NodeProcesses:
 
     @property
     def endpoints(self) -> list[str]:
-        """The gRPC addresses of the nodes."""
         return [node.grpc for node in self._nodes]
 
     @property
     def running_names(self) -> list[str]:
-        """The names of the nodes whose processes are running."""
         return [name for name, process in self._processes.items() if process.returncode is None]
 
     async def __aenter__(self) -> Self:
@@ -92,7 +90,6 @@ class NodeProcesses:
             await asyncio.sleep(POLL_INTERVAL_S)
 
     async def wait_until_exited(self) -> None:
-        """Return when all processes have exited."""
         await asyncio.wait(self._watchers)
 
     async def stop(self) -> list[str]:
@@ -113,7 +110,6 @@ class NodeProcesses:
         return [f"{name} {exit_text(code)}" for name, code in codes.items() if code not in CLEAN_EXIT_CODES]
 
     def kill(self) -> None:
-        """Kill all processes immediately."""
         self._send(signal.SIGKILL)
 
     def _send(self, number: signal.Signals) -> None:
@@ -148,16 +144,16 @@ class NodeProcesses:
 
 async def read_lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
     """The lines of a stream without line ends. A line over LINE_BYTES_MAX is split."""
-    rest = b""
+    partial_line = b""
     while chunk := await stream.read(READ_BYTES):
-        *complete, rest = (rest + chunk).split(b"\n")
+        *complete, partial_line = (partial_line + chunk).split(b"\n")
         for line in complete:
             yield line.decode(errors="replace")
-        if len(rest) > LINE_BYTES_MAX:
-            yield rest.decode(errors="replace")
-            rest = b""
-    if rest:
-        yield rest.decode(errors="replace")
+        if len(partial_line) > LINE_BYTES_MAX:
+            yield partial_line.decode(errors="replace")
+            partial_line = b""
+    if partial_line:
+        yield partial_line.decode(errors="replace")
 
 
 async def is_ready(http: str) -> bool:
@@ -203,10 +199,7 @@ def stop_on_signals(cluster: NodeProcesses) -> asyncio.Event:
 
 
 async def finishes_before(work: Coroutine[Any, Any, object], stop: asyncio.Event) -> bool:
-    """Run `work` until it ends or `stop` is set. Returns whether it ended; otherwise it is cancelled.
-
-    Raises the exception of `work`.
-    """
+    """Run `work`, but cancel it when `stop` is set. Returns whether it ended before that. Raises what it raises."""
     task, stopping = asyncio.create_task(work), asyncio.create_task(stop.wait())
     await asyncio.wait((task, stopping), return_when=asyncio.FIRST_COMPLETED)
     has_ended = task.done()

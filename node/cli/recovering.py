@@ -96,7 +96,7 @@ def confirm(plan: RecoveryPlan, yes: bool) -> None:
 def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
     """Check the plan against all nodes, then apply it to each of them."""
     for node in nodes:
-        is_plan_pending(node, plan)
+        is_plan_pending(node, plan)  # only because it raises if the plan does not fit the node
     for node in nodes:
         asyncio.run(apply_plan(node, plan))
         typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")

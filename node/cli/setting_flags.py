@@ -25,10 +25,10 @@ class CommandWithSettings(TyperCommand):
         return [*setting_flags(), *super().get_params(ctx)]
 
     def parse_args(self, ctx: Any, args: list[str]) -> Any:
-        rest = super().parse_args(ctx, args)
+        unparsed = super().parse_args(ctx, args)
         values = {flag.name: ctx.params.pop(flag.name) for flag in setting_flags()}
         ctx.obj = {name: str(value) for name, value in values.items() if value is not None}
-        return rest
+        return unparsed
 
 
 def given_flags(context: typer.Context) -> Mapping[str, str]:
@@ -53,6 +53,6 @@ def setting_flags() -> list[Any]:
     hidden = Annotated[str | None, typer.Option(hidden=True)]
     for name, present in deprecated.SETTINGS.items():
         flags += [flag.replace(name=name, annotation=hidden) for flag in flags if flag.name == present]
-    app = typer.Typer(add_completion=False)
+    app = typer.Typer(add_completion=False)  # a throwaway command, so that typer builds the options
     app.command()(with_signature(lambda: None, setting_flags, flags))
     return typer.main.get_command(app).params

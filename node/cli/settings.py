@@ -1,7 +1,4 @@
-"""Reads the settings of a node. Precedence: flags, environment, TOML file, defaults. Errors name the source.
-
-See docs/reference/configuration.md.
-"""
+"""Reads a node's settings. Flags beat variables, which beat the file. See docs/reference/configuration.md."""
 
 import difflib
 import os
@@ -80,6 +77,8 @@ def settings_in_file(file: Path) -> dict[str, Given]:
 
 def key_lines(text: str) -> dict[str, int]:
     """The line on which each key of a valid TOML document begins.
+
+    tomllib reports no positions, so each statement is parsed alone, after the header of its table.
 
     >>> key_lines('a = 1\\n\\n[b]\\nc = [\\n2]\\nd = 3')
     {'a': 1, 'b.c': 4, 'b.d': 6}

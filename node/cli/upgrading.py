@@ -135,6 +135,7 @@ class UpgradeDialog:
 
 
 def upgrade_directories(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
+    """Plan, write and verify new files, then *exchange* them for the old ones. A rerun completes the exchange."""
     if is_exchange_due(folders):
         action: UpgradeAction = "none" if all(folder.is_upgraded for folder in folders) else "complete"
         dialog.carry_out(summary_of(action, folders), lambda: exchange_files(folders))

@@ -13,13 +13,13 @@ from .lifetime import Lifetime
 def main(directory: Path, *, upgrade: bool) -> NoReturn:
     lifetime = Lifetime(directory)
     with open(os.devnull) as nothing:
-        os.dup2(nothing.fileno(), 0)  # it was the client's lock on the gate
+        os.dup2(nothing.fileno(), 0)  # stdin was the client's lock on the gate (see lifetime.py)
     # The node may outlive the client, which should not have to reap it. There are no threads and no gRPC yet.
     if os.fork():
         os._exit(0)
     lifetime.start()
     gc.disable()  # imports leave hardly any garbage
-    # structlog loads these if they are installed, for colored tracebacks that nodes never print.
+    # None makes their imports fail. structlog would load them, for colored tracebacks that nodes never print.
     sys.modules.update(dict.fromkeys(("rich", "better_exceptions")))  # type: ignore[arg-type]
     code = 1
     try:

@@ -1,7 +1,4 @@
-"""Starts nodes as child processes that never outlive their parent.
-
-Tests of applications load this module, so it imports nothing of the node itself.
-"""
+"""Starts nodes as children that never outlive their parent. Application tests load it, so it imports no node code."""
 
 import os
 import socket
@@ -29,8 +26,6 @@ LOG_LINES_SHOWN = 20
 
 @dataclass(frozen=True, slots=True)
 class LocalNode:
-    """Name, listening addresses and data directory of a node to run."""
-
     name: str
     grpc: str
     http: str
@@ -86,7 +81,6 @@ class ChildNode:
         return self._process.poll()
 
     def kill(self) -> None:
-        """Kill the process, and wait until it has ended."""
         with self._process:  # closes its stdin, and waits
             self._process.kill()
 

@@ -1,6 +1,8 @@
 """Ends the node of a local directory when it has no clients. It imports little, because it runs before the node loads.
 
-The *gate* is the lock file that serializes the arrival of clients with the start and the end of the node.
+There are three lock files. Each client holds a shared lock on CLIENTS_FILE. The node locks NODE_FILE, and writes its
+address there. The *gate* serializes the arrival of clients with the start and the end of the node. It also stores for
+how long an unused node stays (`keep_alive_s`), and its mtime is the last *visit* of a client.
 See docs/internals/architecture.md, "Local directories".
 """
 
@@ -72,7 +74,7 @@ class Lifetime:
                     if gate.try_exclusive():
                         if self._is_unused(gate, clients):  # the gate stays locked, so the next client waits
                             self._stop()
-                            time.sleep(STOP_TIMEOUT_S)
+                            time.sleep(STOP_TIMEOUT_S)  # a clean stop ends the process before this returns
                             self.exit(1)
                         gate.unlock()
                     time.sleep(CHECK_INTERVAL_S)

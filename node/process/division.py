@@ -1,7 +1,4 @@
-"""Divides a machine between the processes of `serve --processes`: how many there are, and the settings of each.
-
-See docs/operate/deploy.md, "Use all cores".
-"""
+"""Divides a machine between the processes of `serve --processes`. See docs/operate/deploy.md, "Use all cores"."""
 
 import os
 import secrets
@@ -46,7 +43,7 @@ def fitting_processes(config: NodeConfig) -> int:
 def count_processes(config: NodeConfig) -> int:
     """The number of processes to run. It includes each one with replicas. Raises DivisionRefused and FolderError."""
     count = fitting_processes(config)
-    needed = max(further_members(config.data_dir), default=1)
+    needed = max(further_members(config.data_dir), default=1)  # the highest process whose node is still a member
     if needed > count and config.processes != "auto":
         raise DivisionRefused(f"--processes must be at least {needed}, not {count}: {how_to_shrink(config, count)}")
     count = max(count, needed)
@@ -107,7 +104,7 @@ def shifted(address: str, number: int) -> str:
 
 
 def process_config(machine: NodeConfig, number: int, given: Container[str]) -> NodeConfig:
-    """The settings of one process. `machine` has a name and a number of processes. `given` is as in `within_memory`."""
+    """One process's settings. `machine` has a name and a number of processes. `given` names the explicit settings."""
     count = machine.processes
     assert isinstance(count, int), "the supervisor has counted them"
     own = {

@@ -1,7 +1,4 @@
-"""Creates the first users from tokens in files, for a cluster that is set up without a person on its machines.
-
-See docs/operate/security.md, "Users".
-"""
+"""Creates the first users from token files, for an unattended setup. See docs/operate/security.md, "Users"."""
 
 import re
 from hashlib import sha256

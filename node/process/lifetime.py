@@ -86,10 +86,7 @@ class RunResult:
 async def run_node(
     config: NodeConfig, link: SupervisorLink | None = None, *, embedding: Embedding | None = None
 ) -> int:
-    """Run a node until it is stopped or has left its cluster, and return the exit code: 1 if a part has failed, else 0.
-
-    Raises StartupError.
-    """
+    """Run a node until it is stopped or has left. Returns the exit code: 1 if a part failed. Raises StartupError."""
     prepare_process()
     log = get_logger("node")
     if config.is_exposed:
@@ -120,15 +117,12 @@ async def run_once(
     embedding: Embedding | None,
     above_generation: int,
 ) -> RunResult:
-    """Start a node with a generation greater than `above_generation`, run it until it should stop, and drain it.
-
-    Raises StartupError, Damaged and STARTUP_ERRORS.
-    """
+    """Run and drain a node with a generation above `above_generation`. Raises StartupError, Damaged, STARTUP_ERRORS."""
     result = RunResult()
     async with AsyncExitStack() as stack:
         tls = open_tls(config)
         first_users = read_first_users(config.first_users_dir) if config.first_users_dir else None
-        DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
+        DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()  # makes room on a full disk
         folder = DataDirectory(config.data_dir)
         stack.callback(folder.close)
         folder.identity()  # refuses format 1 before its missing cluster secret is reported or created

@@ -51,7 +51,7 @@ async def with_zone(config: NodeConfig, opened: OpenedDirectory) -> NodeConfig:
     topology, clock = stored_topology(opened.engine, TOPOLOGY_KEY), BootClock()
     own = topology and topology.node(opened.identity.node_id)
     zone = own.zone if own else ""
-    if not (own and own.zone and own.host == config.host):
+    if not (own and own.zone and own.host == config.host):  # the stored zone holds only for the same machine
         try:
             zone = await find_zone(stateful_set_api(config, clock), config.peers_service, config.host, clock)
         except StopActionUnknown as unknown:  # a volume rarely changes its zone, and a change would move replicas
@@ -149,7 +149,7 @@ def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: 
         return found.replicas
     # While a cluster migrates, a StatefulSet of the same name in another namespace has some of its ordinals.
     domains = {domain_of(node) for node in topology.nodes if node.name == pod and node.state is not NodeState.REMOVED}
-    sizes = {
+    sizes = {  # by node id: the number of pods at which the StatefulSet includes its ordinal
         node.id: name[1] - found.start + 1
         for node in topology.nodes
         if domain_of(node) in domains
@@ -158,6 +158,7 @@ def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: 
     outside = {node_id for node_id, size in sizes.items() if size > found.replicas}
     leaving = {node.id for node in topology.nodes if node.state is NodeState.LEAVING}
     voters = [holders for _, holders in topology.moving]
+    # If every moving group has a majority without the nodes `outside`, the leaving ones need no pods.
     if all(2 * len(outside.intersection(each)) < len(each) for each in voters if each):
         outside -= leaving
     return max((sizes[node_id] for node_id in outside), default=found.replicas)

@@ -93,10 +93,7 @@ def secret_file(config: NodeConfig) -> Path:
 
 
 def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
-    """The secrets of the cluster. A node that starts a cluster of its own creates one in its data directory.
-
-    Raises ClusterSecretError.
-    """
+    """The secrets. A node that starts a cluster of its own creates one in its directory. Raises ClusterSecretError."""
     path = secret_file(config)
     if config.cluster_secret_file is None and not path.exists():
         if any(seed != config.http_address for seed in config.seeds):
@@ -147,7 +144,7 @@ def start_generation(
     name = config.name or (stored.name if stored else default)
     if tls is not None:
         tls.check_name(name)
-    if (
+    if (  # not None: the node had left, and the directory now has a new one
         reuse_directory(folder, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine)
         is not None
     ):

@@ -85,10 +85,7 @@ def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
 
 
 async def drain(node: RunningNode, servers: RunningServers, drain_timeout_s: float) -> None:
-    """Report the node as not ready, send its clients elsewhere, answer their requests, and stop.
-
-    This takes about `drain_timeout_s` at most.
-    """
+    """Become unready, send clients elsewhere, answer their requests and stop, within about `drain_timeout_s`."""
     node.begin_drain()
     server, requests_s = servers.grpc_server, drain_timeout_s * REQUESTS_SHARE
     loop = asyncio.get_running_loop()

@@ -55,10 +55,7 @@ POLL_INTERVAL_S = 0.1
 
 
 async def run_machine(config: NodeConfig, given: tuple[str, ...]) -> int:
-    """Run the node or the nodes of these settings, and return the exit code. Raises StartupError.
-
-    `given` has the names of the settings that don't have their defaults.
-    """
+    """Run the node or nodes, and return the exit code. `given` names the explicit settings. Raises StartupError."""
     try:
         count = count_processes(config)
         if count > (fitting := fitting_processes(config)):
@@ -82,7 +79,7 @@ def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
     os.umask(0o077)
     tls = open_tls(config)
     if config.first_users_dir:
-        read_first_users(config.first_users_dir)
+        read_first_users(config.first_users_dir)  # this and the calls below raise what each process would
     DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
     DataDirectory(config.data_dir).close()  # a second command on the directory must not start further processes in it
     first = read_identity(config.data_dir)
@@ -126,7 +123,7 @@ class MachineSupervisor:
         self._children = [SupervisedProcess(number) for number in range(1, count + 1)]
         self._signals = StopSignals()
         self._log = get_logger("supervisor")
-        self._told_first: str | None = None
+        self._told_first: str | None = None  # the last text that `_tell_first` has sent
 
     async def run(self) -> int:
         """Supervise until all processes have ended. Returns the exit code: 1 if one of them failed, else 0."""
@@ -147,6 +144,11 @@ class MachineSupervisor:
         return self._machine.on_sigterm != "restart" and not self._signals.immediate.is_set()
 
     async def _keep_running(self, child: SupervisedProcess) -> None:
+        """Run one process, and restart it with backoff, until it stops on request or the cluster removes its node.
+
+        A stop may be a decommission, which a process can only ask for while it runs. So a member that is down then is
+        started again, up to STARTS_TO_LEAVE_MAX times.
+        """
         loop = asyncio.get_running_loop()
         delay_s = RESTART_DELAY_S_MIN
         starts_to_leave = 0
@@ -174,7 +176,7 @@ class MachineSupervisor:
             self._log.error("process_exited", process=child.number, reason=exit_text(code), **restart)
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
-                    await self._wait_until(lambda: False)
+                    await self._wait_until(lambda: False)  # sleeps for `delay_s`, unless the supervisor stops
             delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
 
     def _must_start_to_leave(self, child: SupervisedProcess, starts: int) -> bool:

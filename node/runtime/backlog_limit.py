@@ -22,10 +22,13 @@ class BacklogLimit:
         self.until = -inf
         self._lowest = lowest
         self._slow_since = inf
-        self._slow_at = -inf
+        self._slow_at = -inf  # when the last slow work ended; `_slow_since` is when the first in a row did
 
     def record(self, backlog: int, waited_s: float, now: float) -> None:
-        """Record finished work. `backlog` is the backlog at its arrival, including itself."""
+        """Record finished work. `backlog` is the backlog at its arrival, including itself.
+
+        The limit is the backlog that would have taken WAIT_S_MAX at the same speed. Fast work can only raise it.
+        """
         if waited_s <= WAIT_S_MAX:
             self._slow_since = inf
             if now < self.until and waited_s:

@@ -27,8 +27,8 @@ async def coalesce(count: Callable[[], int], idle_iterations: int = IDLE_ITERATI
     quiet = 0
     for _ in range(ITERATIONS_MAX):
         await asyncio.sleep(0)
-        now = count()
-        quiet = quiet + 1 if now <= before else 0
+        current = count()
+        quiet = quiet + 1 if current <= before else 0
         if quiet == idle_iterations or time() >= ends_at:
             return
-        before = now
+        before = current

@@ -1,4 +1,4 @@
-"""Clocks are injected: shells call a `Clock`, cores receive `now`. No decision depends on the wall clock (P7)."""
+"""Clocks are injected: I/O code calls a `Clock`, pure code gets `now`. No decision depends on the wall clock (P7)."""
 
 import asyncio
 import time

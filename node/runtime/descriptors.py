@@ -3,6 +3,7 @@
 The storage engine needs descriptors. Without them it fails, and the node stops. The gRPC library accepts connections
 until the process has no descriptor left, and its option to limit them would refuse other nodes, too. So the process
 does not use the last eighth of its descriptors for connections, and closes some when there are too many.
+Its soft limit enforces this reserve, so `soft == hard` means that the reserve is unlocked.
 """
 
 import asyncio
@@ -85,10 +86,10 @@ class DescriptorGuard:
         self._closed = 0
 
     async def run(self) -> None:
-        """Run until cancelled."""
         while True:
             soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
             used = used_descriptors(soft)
+            # The limit at which closing down to USED_RATIO_WANTED leaves as many connections as the memory allows.
             in_budget = min(soft, int(self._memory.connections / USED_RATIO_WANTED))
             limit = soft
             if self._memory.is_half_used():  # then the connections above a free number count, too

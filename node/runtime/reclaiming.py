@@ -67,7 +67,7 @@ def reclaim() -> None:
 
 async def reclaim_memory(budget_bytes: int, clock: Clock, measure: Callable[[], int | None] = resident_bytes) -> None:
     """Watch the process's size and reclaim memory, until cancelled. Returns at once if the size is unavailable."""
-    lowest = 0
+    lowest = 0  # the smallest size since the last reclaim
     while (resident := measure()) is not None:
         lowest, room_s = min(lowest, resident), (budget_bytes * START_RATIO - resident) / GROWTH_BYTES_PER_S_MAX
         pause_s = min(CHECK_INTERVAL_S_MAX, max(CHECK_INTERVAL_S_MIN, room_s))

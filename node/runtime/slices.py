@@ -3,8 +3,9 @@
 Counted work ends a slice at the same place on every machine, and in the simulator. Elapsed time ends it where the count
 is too low, or the disk or the processor is slow. No result depends on either. See docs/internals/network.md.
 
-Write a long computation as a `Sliced` generator, and run it with `await with_pauses(steps)` or with `yield from` in
-another such generator. In a plain loop, call `Slice.spend` for each item or use `in_portions`. Methods that return
+A `Sliced` generator yields the work since its last yield, or NEEDS_MEMORY before it takes a large record apart.
+Write a long computation as such a generator, and run it with `await with_pauses(steps)` or with `yield from` in
+another one. In a plain loop, call `Slice.spend` for each item or use `in_portions`. Methods that return
 their result at once, such as `Filter.matches`, are for clients: tests/unit/runtime/test_slices.py fails if a node calls
 one or drives a generator by hand.
 

@@ -104,7 +104,7 @@ class Dispatcher:
         self._limits = limits
         self._clock = clock
         self._supervisor = supervisor
-        self._until_sample, self._observed_from_s = -1, inf
+        self._until_sample, self._observed_from_s = -1, inf  # -1 never counts down to 0: no observer yet
 
     def report_to(self, observer: RequestObserver) -> None:
         """Have `call` pass a sample of its requests, and the slow ones, to an observer."""
@@ -175,9 +175,10 @@ class Dispatcher:
 
         The interface must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
         """
+        # `counted_as`: the caller's name once it counts in the fair share. `lane`: set once the request runs in one.
         counters, unread, counted_as, lane = self.counters, self.counters.unread_answers, "", None
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
-        counted = counters.methods[method.name]
+        method_counters = counters.methods[method.name]
         began_at = now = self._clock.now()
         deadline, message, reason = 0.0, None, "CANCELLED"
         counters.in_flight += 1
@@ -225,14 +226,14 @@ class Dispatcher:
                 response = response.SerializeToString()
             if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
-            counted.succeeded += 1
+            method_counters.succeeded += 1
             reason = OK
         except Exception as error:
             reason = error.reason if isinstance(error, RingholdError) else Reason.UNKNOWN
             raise self.count_error(method, error) from None
         finally:
             took_s = self._clock.now() - began_at
-            counted.latency.observe(took_s)
+            method_counters.latency.observe(took_s)
             counters.in_flight -= 1
             if counted_as:
                 self._fair_share.remove(counted_as)
@@ -326,7 +327,7 @@ class Dispatcher:
     def hold_body(self, size: int, caller: Caller) -> Release:
         """Count a request that is still arriving like one whose response is not read. Raises Overloaded."""
         self.counters.unread_answers.check(name := caller.name)
-        self._fair_share.admit(name, self.counters.in_flight + 1)
+        self._fair_share.admit(name, self.counters.in_flight + 1)  # only to raise; `hold` counts it
         self._fair_share.remove(name)
         return self.hold(size, caller)
 

@@ -52,7 +52,7 @@ class SimpleService:
         size = 0
         while True:
             page = await self._gateway.get_by_index(query, deadline, user)
-            found = [pair.partition(VALUE_END)[2] for pair in page.stored.pairs[:]]
+            found = [pair.partition(VALUE_END)[2] for pair in page.stored.pairs[:]]  # index value, VALUE_END, key
             new_keys = {key: None for key in found if key not in keys}
             size += sum(map(len, new_keys))
             if size > ANSWER_BYTES_MAX:

@@ -13,7 +13,7 @@ from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
 from .access.access_control import Handler
 
 RULES_MAX = LATEST_RULES
-"""The last rules of indexes that 0.3.0 knows."""
+"""The last *rules* that 0.3.0 knows: the version of how an index derives its entries from records."""
 
 SIGNS_OF_LATER_NOTATION = ("~", "$size", "$type")
 """A definition without any of these needs no parsing, which each restore point would repeat for every index."""

@@ -88,10 +88,7 @@ def application(
 
 
 def log_refusals(refusal_log: GossipRefusalLog) -> Middleware:
-    """Log gossip requests that are answered with an error, and who has sent them.
-
-    `UnauthenticatedCallers` logs those that are not authenticated.
-    """
+    """Log refused gossip requests and their senders. `UnauthenticatedCallers` logs the unauthenticated ones."""
 
     @web.middleware
     async def handle(request: web.Request, handler: Endpoint) -> web.StreamResponse:

@@ -43,7 +43,7 @@ class WatchCall:
         self._admitted_with: list[Permissions | None] = []
         """The permissions with which the running watches were checked. There are several if they have changed."""
         self._writing = asyncio.Lock()
-        self._unsent: deque[Callable[[], None]] = deque()
+        self._unsent: deque[Callable[[], None]] = deque()  # the calls that stop counting each unsent response
 
     async def run(
         self, requests: AsyncIterator[bytes | WatchRequest], write: Callable[[Any], Awaitable[None]], *, encoded: bool
@@ -81,7 +81,7 @@ class WatchCall:
     async def _send(self, response: WatchResponse) -> None:
         """Send what the caller may see now. A watch whose permission was revoked ends without this response."""
         was_running = response.watch_id in self._stream.watchers and not response.HasField("progress")
-        while self._admitted_with != [permissions := self._authorize(None)]:
+        while self._admitted_with != [permissions := self._authorize(None)]:  # they may change again during the check
             self._admitted_with = [permissions]
             await self._check_all_watches()
         if permissions is not None:
@@ -94,6 +94,7 @@ class WatchCall:
         return bool(self._admitted_with) and all(not each or each.allows(Right.WATCH) for each in self._admitted_with)
 
     def _hide(self, response: WatchResponse) -> None:
+        """Remove the changes whose keys the user may not watch."""
         if (permissions := self._authorize(None)) is not None:
             keep_allowed(permissions, Right.WATCH, response.changes)
 

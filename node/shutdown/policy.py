@@ -1,7 +1,4 @@
-"""Decides from a pod's StatefulSet what a SIGTERM means. Pure: `kubernetes.py` fetches the StatefulSet.
-
-See docs/operate/kubernetes.md.
-"""
+"""Decides from a pod's StatefulSet (from kubernetes.py) what SIGTERM means. See docs/operate/kubernetes.md."""
 
 import json
 import re

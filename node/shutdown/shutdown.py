@@ -39,10 +39,7 @@ class SelfDecommission(Protocol):
         """
 
     async def recommission_self(self) -> None:
-        """Return once this node is no longer LEAVING in the topology, or is already REMOVED. Retries until then.
-
-        Raises RingholdError if the cluster refuses.
-        """
+        """Retry until this node is no longer LEAVING, or is REMOVED. Raises RingholdError if the cluster refuses."""
 
     async def wait_until_removed(self) -> None:
         """Return once this node has received a topology in which it is REMOVED."""
@@ -52,16 +49,11 @@ class StopPolicy(Protocol):
     """Decides what a SIGTERM means."""
 
     async def stop_action(self) -> StopAction:
-        """What a stop means at this moment. A later call may return something else.
-
-        Raises StopActionUnknown after a few seconds at most.
-        """
+        """What a stop means now, which may change. Raises StopActionUnknown after a few seconds at most."""
 
 
 @dataclass(frozen=True, slots=True)
 class FixedPolicy:
-    """Always returns the configured action."""
-
     action: StopAction
 
     async def stop_action(self) -> StopAction:
@@ -70,20 +62,15 @@ class FixedPolicy:
 
 @dataclass(slots=True)
 class StopSignals:
-    """The signals that the process has received.
-
-    The first SIGTERM sets `graceful`. SIGINT and any further SIGTERM set `immediate`.
-    """
+    """The signals received so far. The first SIGTERM sets `graceful`; SIGINT and any further one set `immediate`."""
 
     graceful: asyncio.Event = field(default_factory=asyncio.Event)
     immediate: asyncio.Event = field(default_factory=asyncio.Event)
 
     def terminate(self) -> None:
-        """Record a SIGTERM."""
         (self.immediate if self.graceful.is_set() else self.graceful).set()
 
     def interrupt(self) -> None:
-        """Record a SIGINT."""
         self.immediate.set()
 
 
@@ -149,7 +136,7 @@ class Shutdown:
         During an outage of the API server, the node serves and asks again until it is killed. That loses nothing: no
         pod can replace this one before the API server is back, and a kill costs no more than a failover.
         """
-        outage_at = -inf
+        outage_at = -inf  # when the API server was last found away
         while True:
             try:
                 return await self.policy.stop_action()
@@ -174,10 +161,7 @@ class Shutdown:
         return await self._ask_policy()
 
     async def _decommission_until_cancelled(self) -> StopAction:
-        """Return the action that replaces the decommission, if there is one.
-
-        If the decommission completes, `_stop_when_removed` stops the node.
-        """
+        """Return the action that replaces the decommission. If it completes, `_stop_when_removed` stops the node."""
         self.warn("node_decommissioning", reason="the node serves until its last replica has moved")
         refused = asyncio.Event()
         task = self.supervisor.spawn("decommission", self._decommission(refused))

@@ -52,8 +52,6 @@ class CertificateFiles:
 
 @dataclass(frozen=True, slots=True)
 class CreatedCertificate:
-    """The files of a new certificate, and when it expires."""
-
     files: CertificateFiles
     expires_at: datetime
 
@@ -210,7 +208,6 @@ def extension_of(certificate: x509.Certificate, kind: type[Extension]) -> Extens
 
 
 def uris_of(certificate: x509.Certificate) -> Sequence[str]:
-    """The URIs among the alternative names of a certificate."""
     names = extension_of(certificate, x509.SubjectAlternativeName)
     return names.get_values_for_type(x509.UniformResourceIdentifier) if names else []
 

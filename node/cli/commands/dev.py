@@ -120,7 +120,7 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
     try:  # here, so that the reason is not hidden among the logs of the nodes
         for identity_file in sorted(given.glob(f"node-[1-9]/{IDENTITY_FILE}")):
             with closing(DataDirectory(identity_file.parent)) as node_folder:
-                node_folder.identity()
+                node_folder.identity()  # raises if a node would reject the directory
     except FolderError as error:
         raise CommandFailed(str(error)) from error
     yield given

@@ -60,11 +60,12 @@ def serve(
         get_logger("node").warning("setting_deprecated", reason=f"set --cluster-secret-file; the node uses {secret}")
         config = config.model_copy(update={"cluster_secret_file": secret})
     with suppress(OSError):  # opening the directory then reports what is wrong
-        wait_for_unused_node(config.data_dir, keep_alive_s=0)
+        wait_for_unused_node(config.data_dir, keep_alive_s=0)  # a node of `Client.local` may still hold the directory
     run_and_exit(run_machine(config, tuple(given)))
 
 
 def serve_for_supervisor() -> NoReturn:
+    """Run one of the nodes of `--processes`. Its settings come from the supervisor, through stdin."""
     from ...logs import configure_logs
     from ...process.lifetime import run_node
     from ...process.supervisor_link import SupervisorLink

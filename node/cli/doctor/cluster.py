@@ -28,7 +28,7 @@ SQLITE_BYTES_WARNING = 2 * 1024**3
 def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     """Run all checks of `doctor cluster`. Raises InvalidRequest for wrong options."""
     activities: dict[str, NodeActivity] = {}
-    silence = "it does not report descriptors and syncs"
+    why_no_activity = "it does not report descriptors and syncs"
     try:
         with options.connect() as client:
             status = client.admin.status()
@@ -38,7 +38,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
             try:
                 activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
             except RingholdError as error:  # an earlier release, or an outage
-                silence = f"descriptors and syncs are unknown: {error_message(error)}"
+                why_no_activity = f"descriptors and syncs are unknown: {error_message(error)}"
     except InvalidRequest:
         raise
     except AccessDenied as error:
@@ -57,7 +57,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
     for each in nodes:
-        findings = check_node(each, activities.get(each.node.name), problems, silence)
+        findings = check_node(each, activities.get(each.node.name), problems, why_no_activity)
         yield from (finding._replace(node=each.node.name) for finding in findings)
     yield from check_links(status, problems)
 
@@ -148,6 +148,7 @@ def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Fi
 def check_node(
     status: NodeStatus, activity: NodeActivity | None, problems: Mapping[str, str], silence: str
 ) -> Iterator[Finding]:
+    """Check one node. `problems` are connection errors by address, and `silence` says why `activity` is None."""
     addresses = (status.node.grpc_address, status.node.http_address)
     if closed := [problems[address] for address in addresses if address in problems]:
         advice = "Clients on this machine need them. Check the firewall, --advertise-grpc and --advertise-http."

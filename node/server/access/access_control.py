@@ -56,10 +56,8 @@ class AccessControl:
 
     `audit` logs administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
-    If `are_rules_current` returns False, a permission may have been revoked. Then only
-    diagnostic methods are served.
-
-    With `needs_users`, only clients on this machine are served until there is a user.
+    If `are_rules_current` returns False, a permission may have been revoked. Then only diagnostic methods are
+    served. With `needs_users`, only clients on this machine are served until there is a user.
     """
 
     def __init__(
@@ -176,9 +174,10 @@ class AccessControl:
             return await handler(request, deadline, permissions)
         self._log_refusal(method, permissions.user, caller, refused[min(refused)], operations=len(refused))
         results: list[kv_pb2.OperationResult] = []
+        # A denied operation is left out. One with a reserved index name is replaced, to keep its place: see `stand_in`.
         if allowed := [stand_in(each.set) if at in reserved else each for at, each in operations if at not in denied]:
-            rest = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
-            results += (await handler(rest, deadline, permissions)).results
+            allowed_batch = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
+            results += (await handler(allowed_batch, deadline, permissions)).results
         for at, error in sorted(refused.items()):  # in this order, each insertion gets its final position
             if at not in denied:
                 del results[at]  # the result of the stand-in

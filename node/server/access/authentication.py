@@ -25,14 +25,14 @@ class Authentication:
         self._now_ms = now_ms
         self._indexed = AccessRules()
         self._permissions: Mapping[str, Permissions] = {}
-        self._tokens: Mapping[bytes, tuple[int, str]] = {}
+        self._tokens: Mapping[bytes, tuple[int, str]] = {}  # by hash: (expires_at_ms or 0, user)
         self._ended_sessions: Mapping[str, tuple[bytes, ...]] = {}
         self._known_credentials: dict[str | bytes, tuple[int, Permissions]] = {}
         """The headers of valid tokens that have been used, so that they are not hashed again."""
 
     def identify(self, caller: Caller, rules: AccessRules) -> None:
         """Find the caller's user in `rules`, and store its permissions in `caller`. Raises AccessDenied."""
-        if rules is not self._indexed:
+        if rules is not self._indexed:  # rules are immutable, so a change makes a new object
             self._permissions = rules.permissions()
             self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}
             self._ended_sessions = dict(rules.ended_sessions)
@@ -46,7 +46,7 @@ class Authentication:
                 if caller.session_id and has_ended(caller.session_id, self._ended_sessions.get(token_id(caller), ())):
                     raise unauthenticated("the session has ended: its user has signed out")
                 break
-        else:
+        else:  # no authorization header
             owner = caller.certificate()  # nodes ask for one only with `tls_client_auth`
             if owner is None or (owner.cluster, owner.kind) != (self._cluster, "user"):
                 raise unauthenticated("the request has no token, which this cluster requires")

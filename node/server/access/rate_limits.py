@@ -95,6 +95,7 @@ def cost_of(method: AccessPolicy, request: Message) -> tuple[int, int]:
     if not isinstance(request, kv_pb2.TransactRequest):
         return 1, request.ByteSize() if method.mutates else 0
     operations, keys = [*request.then, *request.otherwise], len(set(keys_of_transaction(request)))
+    # `logged` includes comparisons and reads, `written` only mutations.
     logged = sum(each.ByteSize() for each in request.when) + sum(each.ByteSize() for each in operations)
     written = mutation_bytes(operations)
     return max(1, keys, len(operations)), logged if logged - written > FREE_READ_BYTES_MAX else written

@@ -101,6 +101,10 @@ class Lane:
 
     Callers take turns by cost (start-time fair queueing: Goyal, Vin and Cheng, 1996). `idle_s` is the time for which
     the event loop has had nothing to do so far.
+
+    A request's *turn* is a virtual time: the lane's `_turn`, or later if its caller has queued cost before it. The
+    lowest turn starts next. From the first wait on, the lane is *measuring*: it adjusts `concurrency` every INTERVAL_S,
+    until it has been calm for CALM_INTERVALS. `refusals` is how often the client was refused before.
     """
 
     def __init__(self, *, name: str, request_bytes: RequestBytes, clock: Clock, idle_s: Callable[[], float]) -> None:
@@ -189,6 +193,7 @@ class Lane:
     def _check_delay(self, cost: int, queue: CallerQueue, wait_s_max: float) -> None:
         """Raise Overloaded if the expected wait is too long. It assumes that all callers get equal turns."""
         others = len(self._callers) - bool(queue.cost)
+        # Before this request come its caller's queue, and at most as much, with `cost`, from each other caller.
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
         if wait_s > wait_s_max:
             raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)

@@ -1,7 +1,8 @@
 """The adaptive concurrency limit of a lane: as much work as the node completes without queueing for its own CPU.
 
 Latency alone can't tell overload from a slow disk, a distant leader or a failover, which need *more* concurrency. So it
-is weighted with the share of the time for which the event loop was busy. No I/O. See docs/internals/network.md.
+is weighted with the share of the time for which the event loop was busy, and is then called *delay*. The node is
+*saturated* while requests wait and the smoothed delay exceeds SATURATED_DELAY_S. No I/O. See docs/internals/network.md.
 """
 
 from math import inf
@@ -47,7 +48,7 @@ class ConcurrencyLimit:
         self._stalled_s = 0.0
         self._smoothed_delay_s = 0.0
         self._is_saturated = False
-        self._saturated_cost = 0.0
+        self._saturated_cost = 0.0  # with `_saturated_s`, decaying sums whose ratio is the rate of a saturated node
         self._saturated_s = 0.0
 
     def record(self, cost: int, latency_s: float) -> None:

@@ -19,7 +19,7 @@ class FairShare:
     def __init__(self, requests_max: int) -> None:
         self._requests_max = requests_max
         self.hard_max = requests_max + int(requests_max * RESERVE_RATIO)
-        self.operator_headroom = (self.hard_max - requests_max) // 2
+        self.operator_headroom = (self.hard_max - requests_max) // 2  # operators' requests ignore this many others
         self.counted_from = int(requests_max * COUNTED_FROM_RATIO)
         self._by_caller: dict[str, int] = {}
 
@@ -35,7 +35,6 @@ class FairShare:
         self._by_caller[caller] = self._by_caller.get(caller, 0) + 1
 
     def remove(self, caller: str) -> None:
-        """Stop counting a request that has ended."""
         left = self._by_caller[caller] - 1
         if left:
             self._by_caller[caller] = left

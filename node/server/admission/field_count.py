@@ -62,6 +62,7 @@ def inner_messages(descriptor: Descriptor) -> Mapping[int, Descriptor]:
 
 
 def _fields_left(encoded: bytes, at: int, end: int, descriptor: Descriptor, left: int, depth: int = 0) -> int:
+    """`left` minus the fields in `encoded[at:end]`, with nested ones. Stops below 0. A tag is `number << 3 | kind`."""
     inner = inner_messages(descriptor) if depth < DEPTH_MAX else {}
     while at < end and left >= 0:
         left -= 1

@@ -34,6 +34,7 @@ class UncheckedBytes:
             self._close(max(self._by_connection, key=self._by_connection.__getitem__))
 
     def remove(self, connection: Abortable, size: int) -> None:
+        """Stop counting `size` bytes, or all with sys.maxsize. A remainder up to FRAMING_BYTES_MAX is dropped too."""
         own = self._by_connection.pop(connection, 0)
         self._bytes -= own
         if own - size > FRAMING_BYTES_MAX:

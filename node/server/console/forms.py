@@ -43,7 +43,7 @@ async def decode_text(encoded: bytes, slice_: Slice) -> str:
     decoded, start = bytearray(), 0
     while start < len(encoded):
         end = start + per_slice(ESCAPED_BYTE_WORK)
-        if (split_escape := encoded.find(b"%", end - 2, end)) >= 0:
+        if (split_escape := encoded.find(b"%", end - 2, end)) >= 0:  # never cut within a %XX
             end = split_escape
         decoded += raw_bytes(unescape(encoded[start:end].replace(b"+", b" ").decode(errors="surrogateescape")))
         if slice_.spend((min(end, len(encoded)) - start) * ESCAPED_BYTE_WORK):

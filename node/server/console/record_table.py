@@ -1,6 +1,7 @@
 """A page of records as a table, with a column for each of the fields that most of its JSON objects have.
 
 Cells are cut from the stored text, so a number has its digits. Of a repeated name the last counts, as in an index.
+*Masked* JSON has what strict parsers reject, such as NaN or a lone surrogate, replaced by strings with a NUL.
 """
 
 import json

@@ -34,6 +34,7 @@ class ConsoleSession(NamedTuple):
 
 
 def session_cookie(token: str, secrets: ClusterSecrets, now_ms: int) -> str:
+    """Encrypt the expiry in Unix milliseconds (TIME_BYTES), a nonce (NONCE_BYTES) and the token, in this order."""
     content = (now_ms + SESSION_MS_MAX).to_bytes(TIME_BYTES) + os.urandom(NONCE_BYTES) + token.encode()
     return token_text(session_cipher(secrets.first).encrypt(content, None))
 

@@ -102,7 +102,7 @@ def shown_json(text: str) -> Sliced[ShownValue]:
     room = SHOWN_CHARACTERS_MAX
     for token in indented(text):
         if token == ":":  # noqa: S105 - it is no secret
-            parts[-1] = ("name", parts[-1][1])
+            parts[-1] = ("name", parts[-1][1])  # the string before a colon is the name of a member
         for piece in pieces(token[:room]):
             parts.append((token_kind(token), safe_lines(piece)))
             yield TOKEN_WORK * (2 + len(piece))

@@ -103,7 +103,7 @@ class Visit:
         return web.Response(status=303, headers=[*self.call.headers, ("Location", location)])
 
     def showing_errors(self) -> "ErrorCatcher":
-        """A block whose error is stored in `error` and shown, so that the page's form keeps what was entered."""
+        """A block that swallows an error and stores it in `error`, so that the page can still show its form."""
         return ErrorCatcher(self)
 
 
@@ -135,4 +135,4 @@ class PageRoute:
     section: str = ""
     """The path of the item of the navigation to which it belongs, if that is another one."""
     needs_user: bool = True
-    takes_value: bool = False
+    takes_value: bool = False  # its form carries a record's value, and so may be large

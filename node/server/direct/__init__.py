@@ -1,4 +1,1 @@
-"""Direct connections, the cheaper alternative to gRPC for Ringhold's own clients. Start with connection.py.
-
-See docs/internals/network.md, "Direct connections".
-"""
+"""Direct connections, our clients' cheaper alternative to gRPC (docs/internals/network.md). See connection.py."""

@@ -35,8 +35,7 @@ PIECE_BYTES = 64 * KIB
 
 COST_PER_TURN_MAX = 64
 BYTES_PER_COST = 4 * KIB
-"""What one connection may do in an iteration of the event loop (P8). A frame costs 1, and 1 more for this many bytes of
-its request and of its response."""
+"""A connection's limit per loop iteration (P8). A frame costs 1, plus 1 per this many request or response bytes."""
 
 UNSENT_BYTES_MAX = 64 * KIB
 """The connection reads no requests while more bytes of small responses wait for the client."""
@@ -83,7 +82,7 @@ class Outbox:
     def discard(self) -> None:
         self.small, self.small_bytes = [], 0
         while self.large:
-            self.large.popleft()[1]()
+            self.large.popleft()[1]()  # releases its memory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,7 +97,12 @@ class DirectService:
 
 
 class DirectConnection(asyncio.Protocol):
-    """Serves a client from the end of its preamble on. `on_lost` is called with it when it has closed."""
+    """Serves a client from the end of its preamble on. `on_lost` is called with it when it has closed.
+
+    A *turn* (`_read_frames`) starts a task for each request frame, up to COST_PER_TURN_MAX. If frames may be left,
+    reading pauses, and `_flush` schedules the next turn once the client has read enough. Calls have rising numbers. The
+    caller is replaced by each HEADERS frame, and `_admitted` is the last one that the dispatcher has accepted.
+    """
 
     _transport: asyncio.Transport
     _outbox: Outbox
@@ -148,12 +152,12 @@ class DirectConnection(asyncio.Protocol):
 
     def _read_frames(self) -> None:
         """Serve the frames of one turn, and write the responses that are ready."""
-        take, outbox, is_complete = self._reader.take, self._outbox, False
+        take, outbox, is_drained = self._reader.take, self._outbox, False
         self._cost, self._will_flush = 0, True
         try:
             while self._cost < COST_PER_TURN_MAX and outbox.small_bytes < UNSENT_BYTES_MAX and not self._is_ending:
                 if (frame := take()) is None:
-                    is_complete = True
+                    is_drained = True
                     break
                 number, kind, method, timeout_ms, body = frame
                 self._cost += 1 + len(body) // BYTES_PER_COST
@@ -171,10 +175,10 @@ class DirectConnection(asyncio.Protocol):
             return
         if self._cost:
             self._has_progressed = True
-        if is_complete != self._is_reading and not self._is_ending:
-            self._is_reading = is_complete
-            (self._transport.resume_reading if is_complete else self._transport.pause_reading)()
-        self._needs_turn = not is_complete
+        if is_drained != self._is_reading and not self._is_ending:
+            self._is_reading = is_drained
+            (self._transport.resume_reading if is_drained else self._transport.pause_reading)()
+        self._needs_turn = not is_drained
         self._flush()
 
     def _handle_control(self, kind: int, number: int, body: bytes) -> None:
@@ -209,7 +213,7 @@ class DirectConnection(asyncio.Protocol):
             self._post(encode_frame(ERROR, number, CANCELLED))
             return
         self._running.pop(number, None)
-        frame = HEAD.pack(size := len(response), number, RESPONSE, 0, 0) + response
+        frame = HEAD.pack(size := len(response), number, RESPONSE, 0, 0) + response  # `encode_frame`, inlined
         if size <= SMALL_ANSWER_BYTES_MAX:
             self._post(frame)
         elif not self._transport.is_closing():

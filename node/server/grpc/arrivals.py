@@ -47,9 +47,9 @@ class Arrivals:
         self._tick = 0
         """Age is counted in runs of the timer, because a busy event loop has not seen what has arrived."""
         self._is_ticking = False
-        self._young: dict[Arrival, int] = {}
+        self._young: dict[Arrival, int] = {}  # the tick at which it began
         self._young_of_slow_callers: set[Arrival] = set()
-        self._slow: dict[Arrival, tuple[str, int]] = {}
+        self._slow: dict[Arrival, tuple[str, int]] = {}  # its caller, and the tick at which it became slow
         self._slow_by_caller: Counter[str] = Counter()
         self._waiting: deque[Arrival] = deque()
         self._waiting_of_slow_callers: deque[Arrival] = deque()
@@ -113,7 +113,7 @@ class Arrivals:
             else:
                 arrival.refuse(too_many_arriving())
         if aged:
-            waiting, self._waiting = self._waiting, deque()
+            waiting, self._waiting = self._waiting, deque()  # queue them again: their callers may now be slow
             for arrival in waiting:
                 self._enqueue(arrival)
             self._start_waiting()

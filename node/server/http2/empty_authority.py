@@ -8,7 +8,7 @@ validated here: the library gets bytes that the client could have sent, and appl
 """
 
 PREFACE_BYTES = 24
-FRAME_HEADER_BYTES = 9
+FRAME_HEADER_BYTES = 9  # the length of the payload (3), the type (1), flags (1) and the stream (4)
 HEADERS, CONTINUATION = 1, 9
 END_HEADERS = 0x04
 PADDED_OR_PRIORITY = 0x28

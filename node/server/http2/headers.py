@@ -1,7 +1,4 @@
-"""Translates between HTTP/2 header fields and gRPC's metadata, timeouts and statuses. No I/O.
-
-The format is that of gRPC's document "gRPC over HTTP2".
-"""
+"""Translates between HTTP/2 header fields and gRPC's metadata, timeouts and statuses ("gRPC over HTTP2"). No I/O."""
 
 import binascii
 from base64 import b64decode, b64encode

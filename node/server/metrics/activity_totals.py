@@ -12,7 +12,7 @@ from ..methods import KV, METHODS, SIMPLE
 from .call_counters import CallCounters
 
 FOR_RECORDS = frozenset(name for name, row in METHODS.items() if name.startswith((KV, SIMPLE)) and row.kind == "unary")
-ANSWERS = (Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET, Reason.DUPLICATE_VALUE)
+ANSWERS = (Reason.KEY_NOT_FOUND, Reason.CONDITION_NOT_MET, Reason.DUPLICATE_VALUE)  # results, not counted as errors
 
 
 def activity_totals(node: RunningNode, engine: Engine, calls: CallCounters) -> NodeActivity:

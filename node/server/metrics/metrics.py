@@ -187,7 +187,7 @@ class NodeCollector:
     def _groups(self, described: DescribeReply) -> Iterable[Family]:
         replication = self._node.replication
         pending = replication.admission
-        led = sum(1 for group in described.led_groups if group.group)
+        led = sum(1 for group in described.led_groups if group.group)  # group 0 is the system group
         passed = "Records processed by index builds and drops on this node."
         yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
         building = "Partitions led by the node in which a declared index is being built, dropped or surveyed."

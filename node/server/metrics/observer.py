@@ -1,7 +1,4 @@
-"""Records slow requests, and samples keys and callers. The dispatcher calls it for few requests, which keeps it cheap.
-
-See docs/operate/monitor.md.
-"""
+"""Records slow requests, and samples keys and callers, cheaply: few requests reach it. See docs/operate/monitor.md."""
 
 from collections.abc import Sequence
 from math import inf
@@ -73,13 +70,13 @@ class RequestObserver:
         """Sample a request. Returns the number of requests until the next sample; 1 means the next request."""
         now = self._clock.now()
         since_s, self._sampled_at = now - self._sampled_at, now
-        wanted = int(self._gap / (since_s * SAMPLES_PER_S)) if since_s > 0 else GAP_MAX
+        wanted = int(self._gap / (since_s * SAMPLES_PER_S)) if since_s > 0 else GAP_MAX  # for SAMPLES_PER_S
         self._phase = (self._phase + GOLDEN_RATIO) % 1
         if not method.is_for_operators:
             weight = self._mean_gap if since_s < 1 else 1  # after a pause, the requests in the gap were others
             self._count(method, message, caller, weight, now)
         self._mean_gap = max(1, min(wanted, 2 * self._mean_gap, GAP_MAX))
-        self._gap = (self._mean_gap + 1) // 2 + int(self._phase * (self._mean_gap | 1))
+        self._gap = (self._mean_gap + 1) // 2 + int(self._phase * (self._mean_gap | 1))  # 0.5 to 1.5 times the mean
         return self._gap
 
     def _count(self, method: Method, message: Any, caller: Caller, weight: int, now: float) -> None:

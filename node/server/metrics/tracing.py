@@ -67,10 +67,10 @@ class TracingObserver(RequestObserver):
             span.set_attribute("ringhold.key", escaped(key))
         commit = CommitStages(stages.append_s, stages.sync_s, stages.apply_s)
         if leader == self._node_name:
-            rest = [("forward", stages.forward_s), *named(commit)]
+            later_stages = [("forward", stages.forward_s), *named(commit)]
         else:  # the leader adds its own spans, within this one
-            rest = [("forward", stages.forward_s + sum(commit))]
-        add_stages(self._tracer, span, self._wall_ns(ended.began_at), [("queue", stages.queue_s), *rest])
+            later_stages = [("forward", stages.forward_s + sum(commit))]
+        add_stages(self._tracer, span, self._wall_ns(ended.began_at), [("queue", stages.queue_s), *later_stages])
         end_span(span, ended.reason)
 
     def _start_span(self, method: Method, caller: Caller, began_at: float) -> Span | None:

@@ -90,7 +90,7 @@ class RestApi:
             self._check_headers(call)
             url = request.rel_url
             path = url.raw_path
-            end = path.find("/", len(PREFIX)) + 1 or len(path)
+            end = path.find("/", len(PREFIX)) + 1 or len(path)  # of "/v1/kv/" in "/v1/kv/KEY"
             served = self._routes.get(path[:end], {}).get(request.method)
             if served is None:
                 return self._answer_without_route(call, path[:end])

@@ -68,7 +68,7 @@ class ParameterParser:
     """The parameters of one route."""
 
     def __init__(self, route: Route) -> None:
-        self.model: type[Parameters] = list(get_type_hints(route.handler).values())[1]
+        self.model: type[Parameters] = list(get_type_hints(route.handler).values())[1]  # its second argument's type
         described = inspect.type_info(self.model)
         assert isinstance(described, inspect.StructType)
         self.parameters = [describe(field, route.path) for field in described.fields]

@@ -395,8 +395,8 @@ def entries_in(header: str) -> Iterator[tuple[str, str]]:
 
 def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> list[kv_pb2.IndexEntry]:
     """Encode index entries, up to one more than the limit, so that the gateway refuses the mutation."""
-    some = islice(entries, limits.index_entries_max + 1)
-    return [kv_pb2.IndexEntry(name=name, value=encode_index_value(value)) for name, value in some]
+    limited = islice(entries, limits.index_entries_max + 1)
+    return [kv_pb2.IndexEntry(name=name, value=encode_index_value(value)) for name, value in limited]
 
 
 class IncrementParameters(DeleteParameters, kw_only=True):

@@ -82,7 +82,7 @@ async def find(visit: Visit) -> RenderedPage:
         return page("filter", answer=None, asked={}, needed_fields="")
     with visit.showing_errors():
         return await matches(visit)
-    assert visit.error is not None
+    assert visit.error is not None  # reached only if the block has swallowed an error
     needed_fields = []
     if visit.error.reason == Reason.INDEX_NEEDED:
         needed_fields = json.loads(visit.error.details.get("fields", "[]"))

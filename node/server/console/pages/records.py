@@ -164,7 +164,7 @@ def ttl_ms_in_form(text: str) -> int | None:
 
 
 async def replace_value(visit: Visit, value: bytes, version: int, ttl_ms: int | None) -> str:
-    """Change only what the form has changed, if the record still has this version. Returns what was done."""
+    """Change only what the form has changed, if the version still holds. Returns "saved" or "unchanged"."""
     key, record = visit.key(), await stored_record(visit)
     if record is None or record.version != version:
         present = record.version if record else 0
