@@ -203,10 +203,7 @@ def load_fields(instance: Any, values: list[Any]) -> None:
 
 
 def add_resolved_changes(change: Any, resolution: Any) -> None:
-    """Lets `Change` also stand for what is now `MutationResult`, besides the event of a watch.
-
-    The arguments of the constructor tell them apart.
-    """
+    """Lets `Change(version, existed)` stand for what is now `MutationResult`. Other arguments make a watch event."""
 
     @dataclass(frozen=True)
     class ResolvedFields:

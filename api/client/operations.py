@@ -310,7 +310,6 @@ Operation: TypeAlias = Get | Mutation
 """What a batch or a branch of a transaction consists of."""
 
 OPERATIONS = (Set, Get, Delete, Increment, Touch, Patch)
-"""The types of `Operation`, for isinstance."""
 
 MutationRequest: TypeAlias = (
     kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest
@@ -348,7 +347,6 @@ def check_operations(operations: Iterable[Operation]) -> list[Operation]:
 
 
 def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
-    """The operations of one branch of a transaction."""
     batch = kv_pb2.BatchRequest()
     for operation in operations:
         add_operation(batch, operation)
@@ -539,8 +537,6 @@ Where: TypeAlias = Mapping[str, IndexSelection]
 
 
 class MutationOptions(TypedDict, total=False):
-    """The options of every mutation."""
-
     if_version: int | None
     request_id: bytes | None
     anchor: int | None
@@ -598,8 +594,6 @@ class PatchProgress:
 
 
 class QueryPatchOptions(EditOptions, total=False):
-    """The options of `Query.patch`."""
-
     ttl: Duration | None
     keep_ttl: bool
     dry_run: bool
@@ -610,16 +604,12 @@ class QueryPatchOptions(EditOptions, total=False):
 
 
 class CommitOptions(TypedDict, total=False):
-    """The options of `Transaction.commit`."""
-
     request_id: bytes | None
     anchor: int | None
     timeout: Duration | None
 
 
 class PatchFirstOptions(EditOptions, CommitOptions, total=False):
-    """The options of `Query.patch_first`."""
-
     ttl: Duration | None
     keep_ttl: bool
 
@@ -631,8 +621,6 @@ class ResumableOptions(QueryPatchOptions, total=False):
 
 
 class PatchMatchesOptions(ResumableOptions, total=False):
-    """The options of `Client.patch_matches`."""
-
     prefix: Text
     hash_tag: Text | None
 
@@ -652,8 +640,6 @@ class ReadOptions(TypedDict, total=False):
 
 
 class GetManyOptions(ReadOptions, total=False):
-    """The options of `Client.get_many`."""
-
     atomic: bool
 
 
@@ -725,8 +711,6 @@ class FindOptions(MatchOptions, total=False):
 
 
 class AggregateOptions(TypedDict, total=False):
-    """The options of `Client.aggregate`."""
-
     filter: Filter | None
     prefix: Text
     group_by: str | Sequence[str]

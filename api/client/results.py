@@ -136,7 +136,7 @@ class NodeWork:
 
 @dataclass(frozen=True, slots=True)
 class QueryExplanation:
-    """The plan and execution statistics for the first page of a query.
+    """The plan and statistics of a query. `explain_query` covers one page, and `explain` sums the pages it reads.
 
     * `route`: CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
     * `index`: the index that `query` chose, or empty for a scan. If the branches of an `$or` use their own indexes,

@@ -54,7 +54,7 @@ class AsyncCollectionIndexes:
         self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
         self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
         self._known_to_exist: set[ModelIndex] = set()
-        self._trusts_keys = False
+        self._trusts_keys = False  # whether queries may skip `_check_keys`
 
     @property
     def _sender(self) -> AsyncSender:
@@ -67,10 +67,10 @@ class AsyncCollectionIndexes:
         return self._indexes[name]
 
     def entries(self, text: bytes) -> list[set[bytes] | None]:
+        """Returns the values of a stored record in each index, with None for an index that refuses it."""
         return [derived_values(index.definition, text) for index in self._indexes.values()]
 
     async def ensure(self, *, wait: bool, check_records: bool, timeout: Duration | None) -> list[DeclaredIndex]:
-        """See `AsyncCollection.ensure_indexes`."""
         if check_bool("check_records", check_records):
             await self._check_keys(timeout)
         listing = await index_listing(self._sender, timeout)
@@ -124,7 +124,6 @@ class AsyncCollectionIndexes:
         return listing.indexes[name]
 
     async def rebuild(self, *, wait: bool, timeout: Duration | None) -> list[DeclaredIndex]:
-        """See `AsyncCollection.rebuild_indexes`."""
         check_bool("wait", wait)
         await self._check_keys(timeout)
         existing = (await index_listing(self._sender, timeout)).indexes
@@ -177,6 +176,7 @@ class AsyncCollectionIndexes:
         return selection.served_by(self._undeclared_among(recent.indexes))
 
     async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
         recent = self._sender.recent_indexes
         if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
@@ -205,6 +205,7 @@ class AsyncCollectionIndexes:
         if all(any(path in index.fields for index in self._indexes.values()) for path in order.paths):
             return False  # the model's own indexes convert, and most queries need no listing
         await self.with_recent(selection, timeout)
+        # The fields that the order converts, without their conversions and leading signs.
         texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
         undeclared = self._undeclared_among(sender_of(self._client).recent_indexes.indexes)
         return any(str(field) in texts for index in undeclared for field in definition_of(index).fields)

@@ -43,8 +43,6 @@ LANES_WITH_WINDOW = frozenset({"queries", "lookups"})
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """The channel to one node, with its stubs by request type."""
-
     channel: grpc.aio.Channel
     stubs: Stubs
     coalescer: Coalescer
@@ -147,14 +145,12 @@ class AsyncConnections:
                     answer.exception()  # or asyncio would log it, although the caller gets an error
 
     def start(self, call: Call[Result]) -> Effect[Result]:
-        """Returns the first effect of `call`."""
         if self._pid != os.getpid() or sys.is_finalizing():  # another thread may hold the lock forever
             self.check_usable()
         with self._lock:
             return call.start(now_s())
 
     def handle(self, call: Call[Result], event: Event) -> Effect[Result]:
-        """Returns the next effect of `call`."""
         with self._lock:
             return call.handle(event, now_s())
 
@@ -188,8 +184,8 @@ class LoopConnections:
         """The metadata in grpc.aio's form. It is cached, because gRPC would convert it for each call."""
         self._is_closed = False
         self._loop = asyncio.get_running_loop()
-        self._calls: set[grpc.aio.Call] = set()
-        self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()
+        self._calls: set[grpc.aio.Call] = set()  # the running gRPC calls
+        self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()  # cancelled for a fork or by the watchdog
         self._cancelled_at = -inf
         self.watches = WatchMultiplexer()
         self.traffic = ClientWindows(now_s)
@@ -253,7 +249,7 @@ class LoopConnections:
             FORKS.wait()
 
     async def _answer(self, call: Any, waiting: Awaitable[Any]) -> Any:
-        """Returns the result of `waiting` for a call. Raises grpc.RpcError, also if a fork has cancelled the call."""
+        """Returns the result of `waiting` for a call. Raises grpc.RpcError, also if `_cut` has cancelled the call."""
         self._calls.add(call)
         try:
             return await waiting
@@ -318,7 +314,7 @@ class LoopConnections:
         try:
             response = await self._answer(call, call)
         except grpc.RpcError as error:
-            if is_watched and not self._watchdog.forget(abandon):
+            if is_watched and not self._watchdog.forget(abandon):  # the watchdog has abandoned it
                 return no_answer()
             return AttemptFailed(self._pool.record_failure(send.address, error))
         finally:
@@ -444,10 +440,7 @@ class AsyncRepeater:
 
 
 async def run_to_end(step: Callable[[], Awaitable[Result]], patience_s: float) -> Result:
-    """Runs `step` in a task that a cancellation of the caller does not end.
-
-    A caller that is cancelled still waits for `patience_s`, because its client may be closed next.
-    """
+    """Shields `step` from cancellation. A cancelled caller waits `patience_s`, as its client may be closed next."""
     task = asyncio.ensure_future(step())
     try:
         return await asyncio.shield(task)

@@ -39,7 +39,11 @@ DirectCall: TypeAlias = tuple["asyncio.Future[Event]", float, tuple[int, Any], b
 
 
 class DirectLink:
-    """A connection in use. Once it `is_ending` it takes no more calls, and closes after the last one."""
+    """A connection in use. Once it `is_ending` it takes no more calls, and closes after the last one.
+
+    A call is `_waiting` until its frame is encoded, and then in `_sent`, by its number, until it is answered.
+    `_control` has the pending PING and CANCEL frames, and `_unsent` the bytes that the socket has not taken yet.
+    """
 
     def __init__(
         self, *, pool: DirectPool, address: str, taken: DirectSocket, config: ClientConfig, watchdog: AsyncWatchdog
@@ -60,7 +64,7 @@ class DirectLink:
         self._received_at = self._silent_since = now_s()
         self._last_before_receipt = 0
         """The number of the last call that was sent before anything arrived."""
-        self._pinged_at = inf
+        self._pinged_at = inf  # while no ping is unanswered
         self._check_at = self._received_at + KEPT_IDLE_S_MAX
         self._timer = self._loop.call_later(KEPT_IDLE_S_MAX, self._check)
         self._loop.add_reader(taken.descriptor, self._read)
@@ -162,16 +166,15 @@ class DirectLink:
             if kind not in (RESPONSE, ERROR):
                 self._handle_control(kind, number)
             elif (call := sent.get(number)) is not None:
-                event = taken.event_of(kind, body, call[2][1])
+                event = taken.event_of(kind, body, call[2][1])  # with the parser of the method's response
                 del sent[number]
                 if not call[0].done():
                     call[0].set_result(event)
 
     def _handle_control(self, kind: int, number: int) -> None:
-        """Raises InvalidFrame."""
         if kind == GOODBYE:
             self.is_ending = self._has_goodbye = True  # the node answers no PING from now on
-            refused = [self._sent.pop(later) for later in list(self._sent) if later > number]
+            refused = [self._sent.pop(later) for later in list(self._sent) if later > number]  # never accepted
             for call in (*refused, *self._waiting):
                 complete(call, not_accepted("the node is closing it"))
             self._waiting.clear()
@@ -248,7 +251,7 @@ class DirectLink:
             self._pool.record_failure(self._address, self._socket)
         for _ in range(len(self._waiting)):
             call = self._waiting.popleft()
-            if call[1] <= now or self._is_silent_for(call, now):
+            if call[1] <= now or self._is_silent_for(call, now):  # its deadline
                 complete(call, never_sent())
             elif not call[0].done():
                 self._waiting.append(call)
@@ -282,8 +285,6 @@ class DirectLink:
 
 
 class DirectLinks:
-    """The direct connections of a client on the running event loop."""
-
     def __init__(self, *, pool: DirectPool, config: ClientConfig, watchdog: AsyncWatchdog) -> None:
         self._pool = pool
         self._config = config

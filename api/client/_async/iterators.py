@@ -21,7 +21,7 @@ class AsyncResults(AsyncIterator[Item]):
     def __init__(self, pages: Pages, fetch: Callable[[], Awaitable[list[Any] | None]]) -> None:
         self._pages = pages
         self._fetch = fetch
-        self._fetched: deque[Any] = deque()
+        self._fetched: deque[Any] = deque()  # the rest of the last page, not yet converted
         self._convert: Callable[[Any], Item] | None = None
         self._has_results = False
         self._ahead: list[Item] = []
@@ -96,7 +96,6 @@ class AsyncResults(AsyncIterator[Item]):
         return self
 
     def _before_each_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """Makes the iterator call `check` before it fetches a page."""
         fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
@@ -106,7 +105,6 @@ class AsyncResults(AsyncIterator[Item]):
         self._fetch = checked_page
 
     def _after_each_page(self, check: Callable[[list[Any]], Awaitable[None]]) -> None:
-        """Makes the iterator call `check` with each page that it has fetched."""
         fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
@@ -117,8 +115,6 @@ class AsyncResults(AsyncIterator[Item]):
         self._fetch = checked_page
 
     def _after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """Makes the iterator call `check` after each page without results."""
-
         async def check_if_empty(page: list[Any]) -> None:
             if not page:
                 await check()
@@ -143,12 +139,12 @@ class AsyncResults(AsyncIterator[Item]):
                 await self._end()
                 return None
             self._fetched.extend(page)
-        rest = list(self._fetched)
+        results = list(self._fetched)
         if self._convert is not None:
-            rest = [each for each in map(self._convert, rest) if each is not None]
+            results = [each for each in map(self._convert, results) if each is not None]
         self._fetched.clear()
-        self._has_results |= bool(rest)
-        return rest
+        self._has_results |= bool(results)
+        return results
 
     async def _end(self) -> None:
         if self._diagnostics is not None and not self._has_results:

@@ -87,7 +87,7 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
 
 def warn_of_moving_records(sender: AsyncSender) -> None:
     """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
-    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
+    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
         warn_application(MOVING_RECORDS)
 
 
@@ -126,10 +126,7 @@ async def names_with_entries(sender: AsyncSender) -> list[str]:
 
 
 async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes without calling `list_indexes`, which a subclass written for 0.2.0 may have overridden.
-
-    With a `name`, other indexes may be left out.
-    """
+    """Lists the indexes, or at least `name`. It avoids `list_indexes`, which a subclass for 0.2.0 may override."""
     request = ListDefinitionsRequest(name=name, reads_filters=True)
     return listing_of(await sender.bulk_read(request, timeout))
 

@@ -57,14 +57,14 @@ class AsyncSender:
             config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self.lease: DirectoryLease | None = None
-        self.on_call: Callable[[Sequence[str]], None] | None = None
+        self.on_call: Callable[[Sequence[str]], None] | None = None  # a hook for pytest
         self.check_history = CheckHistory()
         self._is_closed = False
         self._is_suspended = False
-        self._target: RedirectTarget | None = None
-        self._original: AsyncSender | None = None
+        self._target: RedirectTarget | None = None  # the test cluster, in a sender from `redirected`
+        self._original: AsyncSender | None = None  # the sender that this one replaces meanwhile
         self._tracer = find_tracer()
-        self._turn_queue: dict[AsyncTurn, None] = {}
+        self._turn_queue: dict[AsyncTurn, None] = {}  # an ordered set; see turns.py
 
     def __reduce__(self) -> NoReturn:
         advice = "pass its endpoints or directory instead, and create a client in each process"
@@ -145,7 +145,7 @@ class AsyncSender:
             batch = LongBatch(
                 whole=whole, given_id=request_id, reported=limits_to_cut_by(self.core.routing, request_id)
             )
-            for markers in batch.markers(self.core.routing):
+            for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
                 batch.check(markers, await self.connections.run_all(markers.calls, self.outcome_of))
             for chunk in batch.chunks():
                 batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
@@ -161,13 +161,14 @@ class AsyncSender:
             return error
 
     async def run(self, call: Call[Result]) -> Result:
+        """Drives a call's state machine: carries out each effect and hands it the event, until the call ends."""
         if self._tracer is not None and self._tracer.needs_span(call):
             with self._tracer.span_of(call) as traced:
                 return await self.run(traced)
         if self._is_suspended or self.on_call is not None:
             self._check_call_under_pytest()
         connections = self.connections
-        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
+        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # an admitted call has no lane any more
             return await run_in_flow(connections.traffic, call, self.run)
         if self.lease is not None and self.lease.needs_renewal():
             connections.check_usable()

@@ -14,10 +14,7 @@ TIMER_S_MIN = 0.001
 
 
 class Coalescer:
-    """Sends operations to one node and lets concurrent ones share a call.
-
-    `send_call` sends a Batch, or an operation as a call of its own.
-    """
+    """Lets concurrent operations to one node share a call. `send_call` sends a Batch, or a single operation."""
 
     def __init__(
         self, *, config: ClientConfig, address: str, send_call: Callable[[SendRequest], Awaitable[Event]]
@@ -43,7 +40,7 @@ class Coalescer:
         if send.timeout_s < self._config.attempt_timeout_s:
             timer = self._loop.call_later(send.timeout_s, operation.expire)
         try:
-            event = await future
+            event = await future  # None if the operation is to be sent alone
             return event if event is not None else await self._send_call(_with_remaining_time(send, operation))
         finally:
             if timer is not None:
@@ -52,7 +49,6 @@ class Coalescer:
                 self._record_finished(1)
 
     def cancel(self) -> None:
-        """Cancels all operations that have not been sent."""
         self._queue.cancel()
 
     async def wait_closed(self) -> None:

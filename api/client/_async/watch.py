@@ -1,4 +1,8 @@
-"""The iterator of a watch. See docs/guide/watches.md."""
+"""The iterator of a watch. See docs/guide/watches.md.
+
+With `with_present`, it first reports the *present* (existing) records, and then skips the changes that these already
+include. On a standby, that takes a *look-ahead* at the changes; see _core/present_records.py.
+"""
 
 import asyncio
 from collections import deque
@@ -49,7 +53,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         self._check_readable = check_readable
         self._run_stream = run_stream
         self._timeout_s = timeout_s
-        self._outlasts_failures = outlasts_failures
+        self._outlasts_failures = outlasts_failures  # whether iteration waits out transient errors
         self._convert: Callable[[Change], Change[Any, Any] | None] = lambda change: change
         self._present: PresentRecords | None = None
         self._read_present: Callable[[], Awaitable[PresentPage]] | None = None
@@ -76,7 +80,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         """Returns when the watch has a position. The client calls it."""
         try:
             if not self._state.token:
-                await self._wait(-inf, self._timeout_s)
+                await self._wait(-inf, self._timeout_s)  # only for the first answer, not for changes
         finally:
             self._state.is_closed = not self._state.token
         return self
@@ -177,7 +181,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
                 return change
 
     async def _wait(self, deadline: float, timeout_s: float) -> None:
-        """See `WatchMultiplexer.wait_s`."""
+        """Waits for changes until `deadline`, and starts the stream if needed. Raises after `timeout_s` unanswered."""
         watches = self._connections.watches
         while not self._state.is_closed:
             self._connections.check_usable()

@@ -103,7 +103,7 @@ def token_operation(token: str, user: str, expires_in_s: float | None, descripti
 def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.ChangeAccessRequest:
     """Builds the request. Raises InvalidRequest for an operation that no cluster accepts, TypeError for other types."""
     request = auth_pb2.ChangeAccessRequest(operations=map(message_of, operations))
-    carried_operations_of(request)
+    carried_operations_of(request)  # raises if an operation is invalid
     return request
 
 

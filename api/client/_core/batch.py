@@ -1,6 +1,7 @@
 """The state machine of a batch: failed operations are retried, the results of the others are kept.
 
-Like a single mutation (see calls.py), a batch needs an anchor for each partition before it can send mutations to it.
+Operations are retried in *groups* (retry_groups.py). Each attempt first fetches the anchors that groups of mutations
+lack, and then sends all incomplete groups that have one. A group is *named* if the caller gave its ID but no anchor.
 """
 
 from collections.abc import Mapping, Sequence
@@ -120,7 +121,7 @@ class BatchCall(Call[list[OperationResult]]):
                 group.retries.set_anchor(result.get.header.log_time_ms)
             elif isinstance(error, KeyNotFound):
                 group.retries.set_anchor(log_time_in(error))
-            elif (final := ReadRetryState().record_error(error)) is not None:
+            elif (final := ReadRetryState().record_error(error)) is not None:  # the error is not transient
                 group.record_error(final)
             else:
                 group.retries.record_anchor_error(error)
@@ -203,6 +204,7 @@ class BatchCall(Call[list[OperationResult]]):
         return error
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[list[OperationResult]]:
+        # A new ReadRetryState returns the error unless it is transient.
         if ReadRetryState().record_error(error) is not None and all(group.has_no_effect for group in self._groups):
             return Fail(error)
         errors = [group.record_error(error) for group in self._sent]

@@ -217,9 +217,10 @@ class CallContext:
 
 
 class Call(ABC, Generic[Result]):
-    """The common part of reads, mutations and batches: deadline, choice of the endpoint, backoff.
+    """The common part of calls: deadline, endpoint, backoff. It prefers the leader of `key`, if there is one key.
 
-    `key` selects the partition whose leader is preferred. None if the call has no single key.
+    `start` returns the first effect, and `handle` the next for each event. `_next_step` fetches the topology if needed,
+    and then makes the subclass's `_attempt`. After a failure, `_retry` moves to another endpoint or pauses.
     """
 
     lane = ""
@@ -230,7 +231,7 @@ class Call(ABC, Generic[Result]):
 
     _window: Window | None = None
     _deadline = 0.0
-    _rounds = 0
+    _rounds = 0  # the pauses so far, which determine the backoff
     _known_partition: int | None = None
     _address = ""
     _refusals = 0
@@ -239,23 +240,23 @@ class Call(ABC, Generic[Result]):
     """Whether the last attempt was refused as OVERLOADED."""
     _is_held = False
     """Whether the client itself refused the last attempt, without sending it."""
-    _has_other_failure = False
+    _has_other_failure = False  # whether an attempt has failed with anything but OVERLOADED
     _must_keep_retrying = False
     """Whether a node may be lost or the outcome unknown. The call then retries even without a retry budget."""
     _needs_budget = False
     """Whether the last attempt was refused or ran out of time, so that the next may add to an overload."""
-    _kind: type = Message
+    _kind: type = Message  # the type of the last request
     _on_response: Callable[[Any, float], Effect[Result]] | None = None
     _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
     """The handlers for the request in flight, if they are not `_handle_response` and `_handle_error`."""
-    _shares_calls = True
-    _waits_for_node = True
+    _shares_calls = True  # whether its request may be coalesced into a Batch
+    _waits_for_node = True  # whether an attempt may outlast its timeout while the node shows signs of working
     _other_keys: Sequence[bytes] = ()
     """The keys of a transaction other than its first."""
     _proximity: "Proximity | None" = None
     """The measured latencies of the replicas. Set only for a stale read."""
     _chosen_at = 0.0
-    _standstills = 0
+    _standstills = 0  # how often the timeout was restarted after the machine had slept
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -410,7 +411,6 @@ class Call(ABC, Generic[Result]):
         return self._attempt_if_time_left(now)
 
     def _request_topology(self, now: float, timeout_s: float, address: str | None = None) -> SendRequest:
-        """Requests the topology from an endpoint: the given one, or the best one."""
         send = self._send(TopologyRequest(), now, self._on_topology, self._on_topology_error, timeout_s)
         if address is not None:
             send.address = self._address = address
@@ -609,10 +609,7 @@ class OneAttempt:
 
 
 class ReadCall(Call[Result]):
-    """A call that can be repeated. `parse` converts the response to the result.
-
-    A request that involves many nodes needs a longer `attempt_timeout_s` than that of the configuration.
-    """
+    """A repeatable call that returns `parse(response)`. One that involves many nodes sets `attempt_timeout_s`."""
 
     def __init__(
         self,
@@ -762,7 +759,7 @@ class MutationCall(Call[Result]):
         if self._retries.anchor is None:
             self._retries.anchor = self._context.routing.log_time_ms(self._partition(), now)
         if self._retries.anchor is None:
-            get = GetRequest(key=self._key)
+            get = GetRequest(key=self._key)  # its response, or its KeyNotFound, has the log time
             return self._send(get, now, self._handle_anchor_response, self._handle_preparation_error)
         self._request.request_id = self._retries.request_id
         self._request.anchor = self._retries.anchor

@@ -1,7 +1,4 @@
-"""The part of a client that does no I/O: it holds what the calls share, and makes a `Call` of each request.
-
-`Client` and `AsyncClient` run the calls, and so does the simulator. See docs/reference/python.md.
-"""
+"""The part of a client that does no I/O. It creates the calls that both clients and the simulator run."""
 
 import os
 import random
@@ -109,8 +106,6 @@ def query_pages_module() -> ModuleType:
 
 
 class ClientCore:
-    """Creates the calls of one client, and holds the state that they share."""
-
     def __init__(
         self,
         *,
@@ -270,11 +265,9 @@ class ClientCore:
         return None if request is None else self._page_call(request, timeout, pages.accept)
 
     def count(self, request: wire.PageRequest, timeout: Duration | None) -> Call[Any]:
-        """The call that fetches the response with one page of a count."""
         return self._page_call(request, timeout, lambda response, _matches=(): response)
 
     def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
-        """The call that fetches one page of a query by a filter."""
         note_query(self.routing)
         return _page_call_maker()(self._context, request, timeout_s, accept)
 
@@ -327,7 +320,7 @@ class ClientCore:
         )
 
     def point(self, request: Message, timeout: Duration | None) -> Call[Any]:
-        """Requests a consistent snapshot or a restore point. The gateway needs time to retry with ever longer holds."""
+        """Requests a consistent snapshot or a restore point. The gateway needs time for ever longer attempts."""
         timeout_s = self.call_timeout_s(timeout)
         attempt_s = 2 * self.config.bulk_attempt_timeout_s
         return ReadCall(self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s)
@@ -341,7 +334,6 @@ class ClientCore:
         )
 
     def call_timeout_s(self, timeout: Duration | None) -> float:
-        """The timeout of a call: `timeout`, or the client's default if it is None."""
         return self._timeout_s if timeout is None else check_seconds("timeout", timeout)
 
     def _request_id(self, request_id: bytes | None, anchor: int | None = None) -> bytes:

@@ -43,18 +43,14 @@ class OperationFuture(Protocol):
 
 @dataclass(slots=True, eq=False)
 class CoalescedOperation:
-    """An operation in the queue or in flight.
-
-    `is_sent` is true once it has been sent in a Batch, `is_sent_alone` if it was the only operation of its batch and
-    the caller sends it as a call of its own.
-    """
+    """An operation in the queue or in flight."""
 
     send: SendRequest
     kind: str
     deadline: float
     future: OperationFuture
-    is_sent: bool = False
-    is_sent_alone: bool = False
+    is_sent: bool = False  # in a Batch
+    is_sent_alone: bool = False  # it was the only one of its batch, so the caller sends it as a call of its own
 
     def complete(self, event: Event | None) -> None:
         """Sets the result, unless the caller has cancelled the operation or it has expired."""
@@ -145,7 +141,6 @@ class CoalescingQueue:
         self._in_flight = 0
 
     def has_sendable_batch(self) -> bool:
-        """Whether a batch waits and the number of operations in flight is below the threshold."""
         return bool(self._batches) and self._in_flight < self._config.coalescing_threshold
 
     def overdue_in_s(self, now: float) -> float:
@@ -193,7 +188,6 @@ class CoalescingQueue:
         self._in_flight -= operations
 
     def cancel(self) -> None:
-        """Cancels all operations that have not been sent."""
         self._newest.clear()
         while self._batches:
             for operation in self._batches.popleft().operations:
@@ -234,13 +228,10 @@ class CoalescingQueue:
 
 
 def event_for_call_error(operation: CoalescedOperation, error: RingholdError) -> Event | None:
-    """The event for an operation whose Batch failed as a whole. None if it must be sent alone.
-
-    If the response was too large to be received, the mutations may have been applied.
-    """
+    """The event for an operation whose Batch failed as a whole. None if it must be sent alone."""
     if error.reason == Reason.BATCH_TOO_LARGE or (error.reason == Reason.MESSAGE_TOO_LARGE and operation.kind == "get"):
         return None
-    if error.reason == Reason.MESSAGE_TOO_LARGE:
+    if error.reason == Reason.MESSAGE_TOO_LARGE:  # it may be the response that was too large
         message = f"the mutation may or may not have been applied: the answer to a batch was lost: {error.message}"
         return AttemptFailed(error_for(Reason.IN_DOUBT, message))
     return AttemptFailed(type(error)(error.reason, error.message, error.details))

@@ -1,4 +1,4 @@
-"""The requests and results of declared indexes."""
+"""The requests and results of declared indexes. An index's *rules* are the version of how it derives entries."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -171,7 +171,7 @@ def _can_parse(fields: tuple[str, ...], rules: int, filter_text: str) -> bool:
 def checked_name(name: str) -> str:
     if not isinstance(name, str):
         raise wrong_type("name", "a str", name)
-    return IndexDefinition.parse(name, b"", ["any"]).name
+    return IndexDefinition.parse(name, b"", ["any"]).name  # a dummy definition, to validate the name
 
 
 def create_request(
@@ -182,7 +182,6 @@ def create_request(
     rules: int | None = None,
     filter: Filter | None = None,
 ) -> indexes_pb2.CreateIndexRequest:
-    """Builds the request of `create_index`. Raises InvalidRequest and TypeError."""
     unique = check_bool("unique", unique)
     if rules is not None and type(rules) is not int:
         raise wrong_type("rules", "an int", rules)
@@ -233,7 +232,7 @@ def rebuild_request(
     if fields is not None:
         texts = field_texts(fields)
         # On the wire, an empty list would keep the fields.
-        IndexDefinition.parse(name, request.prefix, texts, rules=notation_of(texts))
+        IndexDefinition.parse(name, request.prefix, texts, rules=notation_of(texts))  # raises if they are invalid
         request.fields.extend(texts)
         request.rules_max = SIGNED_RULES
     if unique is not None:

@@ -80,7 +80,7 @@ class LongBatch:
             yield whole
             return
         for number, span in enumerate(self._spans):
-            if len(self.results) < len(encoded):
+            if len(self.results) < len(encoded):  # `record` fills in all results after a failure
                 yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
 
     def record(self, chunk: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
@@ -98,6 +98,7 @@ class LongBatch:
             self.results += [not_sent(cause)] * unsent
 
     def _may_fit(self) -> bool:
+        """Whether to send the batch whole although it exceeds the default limits by which it would be cut."""
         if self._reported is None:
             return True
         if self._given_id:

@@ -1,6 +1,8 @@
 """Detects calls that a transaction function makes through the client instead of through `txn`.
 
 They are not part of the transaction, which is rarely what the application means. See docs/guide/transactions.md.
+A context variable names the current *run* of the function. The client passes its queries and writes to the `note`
+functions, which warn and record the writes. Before a rerun, the transaction fails if it conflicts with those itself.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

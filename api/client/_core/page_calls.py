@@ -116,10 +116,13 @@ class DirectedPageCall(ReadCall[Result]):
 
 
 class PageCall(ReadCall[Result]):
-    """Fetches a page from all leaders or a gateway. `accept` converts the response, and the matches if merged here."""
+    """Fetches a page from all leaders or a gateway. `accept` converts the response, and the matches if merged here.
+
+    Calls ask the leaders only if a gateway's last response has *offered* that, and no leader has failed recently.
+    """
 
     lane = "queries"
-    _is_small = False
+    _is_small = False  # whether recent lookups of this shape had small responses
 
     def __init__(
         self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
@@ -338,7 +341,7 @@ def _merge_query_results(
 
 def sum_counts(shares: Sequence[kv_pb2.PageShare]) -> tuple[int, bytes]:
     """The sum up to the first partition that was not counted completely, and the position in it, if there is one."""
-    counts: dict[int, tuple[int, bytes]] = {}
+    counts: dict[int, tuple[int, bytes]] = {}  # by partition: the count, and where it stopped if it is incomplete
     for each in shares:
         for place, (partition, count) in enumerate(zip(each.partitions, each.counts, strict=False), 1):
             counts[partition] = count, each.read_until if place == len(each.counts) else b""
@@ -403,15 +406,15 @@ def equalities_in(text: str) -> dict[Path, Any]:
     if parsed.equality is not None:
         return {(parsed.equality.field,): parsed.equality.value}
     found: dict[Path, list[Operand]] = {}
-    left = [parsed.root]
-    for each in left:
+    conditions = [parsed.root]
+    for each in conditions:
         if isinstance(each, And | Or):
-            left += each.parts
+            conditions += each.parts
         elif isinstance(each, OneOf):
             found.setdefault(each.path, []).extend(each.operands)
         elif isinstance(each, Compare) and each.operator is Operator.EQUAL:
             found.setdefault(each.path, []).append(each.operand)
-    return {path: some[0].value for path, some in found.items() if some and not some[0].is_composite}
+    return {path: operands[0].value for path, operands in found.items() if operands and not operands[0].is_composite}
 
 
 def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:

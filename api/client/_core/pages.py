@@ -77,10 +77,12 @@ def page_budget_s(config: ClientConfig, timeout_s: float) -> float:
 
 
 class Pages:
-    """The state of one query: the next page token, the number of items left, and the missing partitions.
+    """The state of one query. Call `begin`, and then `next_request`, `accept` and `resize` for each page.
 
-    `flags` are set in the query, such as `descending`. `behind_ms` is the maximum over the pages so far. It is None if
-    it is unknown for one of them. With the default `page_size`, pages grow as long as they take less than `budget_s`.
+    The next page is fetched with the node's token in `_query`, and starts at `_first`. For the token of a previous
+    page, `begin` reverses the query, and `_accept_earlier` collects the items, puts them in order and reverses it back.
+    `flags` are set in the query, such as `descending`. `behind_ms` is the maximum so far, or None if unknown for a
+    page. With the default `page_size`, pages grow as long as they take less than `budget_s`.
     """
 
     _is_start_exact = False
@@ -105,7 +107,7 @@ class Pages:
             setattr(query, name, check_bool(name, is_set))
         query.consistency = consistency_of(consistency)
         self._query = query
-        self._left = None if limit is None else int(limit)
+        self._left = None if limit is None else int(limit)  # the part of the limit that is not yet returned
         self.is_unread_page = bool(limit)
         """Whether the query has a limit and has sent no request. Without a limit, an early token is a checkpoint."""
         self._page_size = self._page_size_min = int(page_size)
@@ -115,13 +117,13 @@ class Pages:
         self._budget_s = budget_s
         self._last_matches: Sequence[tuple[bytes, bytes]] = ()
         """The matches of the last response, until `resize` has measured them."""
-        self._received = 0
+        self._received = 0  # the matches that `resize` has measured
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
         """A client-side filter. An item that fails it does not count towards the limit."""
         self.check_skipped: Callable[[Any], object] | None = None
         """Called for each item that an offset skips. It raises if `keeps` had an error for that item."""
-        self._has_dropped = False
+        self._has_dropped = False  # whether `keeps` has rejected an item, so that the limit can't size a request
         self._last_page_token = b""
         """The node's token with which the last page was fetched."""
         self._first: Position | None = None
@@ -129,18 +131,18 @@ class Pages:
         self._has_ended = False
         self._first_page_token = b""
         """The node's token that continues at any position."""
-        self._has_previous = False
+        self._has_previous = False  # whether results may precede the first one returned
         self._first_returned: Position | None = None
         """The position of the first returned item, if others may precede it."""
         self._previous_page: list[Any] | None = None
         """The items of a previous page as it is read backwards, the last first. It ends before `_first_returned`."""
-        self._given_token: str | None = None
+        self._given_token: str | None = None  # the token of the previous page that is being collected
         self.missing_partitions: tuple[int, ...] = ()
         self.stale = False
         self.behind_ms: int | None = 0
         self.examined = 0
         self.is_compound = False
-        self._fetched = 0
+        self._fetched = 0  # the items that `accept` has returned
 
     def __str__(self) -> str:
         state = "complete" if self._is_complete else "not yet complete"
@@ -195,7 +197,7 @@ class Pages:
         if self._previous_page is not None:
             items = self._accept_earlier(self._previous_page, items, page.next_page_token)
         elif self._left is not None and len(items) > self._left:
-            self._first, items = position_of(items[self._left]), items[: self._left]
+            self._first, items = position_of(items[self._left]), items[: self._left]  # the limit ends within the page
         else:
             self._first = None if items else self._first
             self._query.page_token, self._has_ended = page.next_page_token, not page.next_page_token
@@ -264,7 +266,7 @@ class Pages:
         self._first = self._first_returned
         self._has_ended = self._first_returned is None
         found = earlier[: self._left][::-1]
-        self._left = len(found)
+        self._left = len(found)  # so that `accept` counts it down to 0
         return found
 
     def _is_descending(self) -> bool:
@@ -298,6 +300,7 @@ class Pages:
             items = kept
         if (first := self._first) is None:
             return items
+        # `first.__gt__(position)` is `position < first`. In descending order, the greater positions come before.
         is_before = first.__lt__ if self._is_descending() else first.__gt__
         return list(dropwhile(lambda each: is_before(position_of(each)), items))
 

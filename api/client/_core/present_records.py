@@ -23,16 +23,16 @@ Raising a revision ends watches, so it must be rare.
 UNPLACED_COPIES_MAX = 20_000
 """The number of unplaced copies at which the watch looks ahead, so that it can forget them."""
 
-Copy: TypeAlias = tuple[bytes, int, int]
+Copy: TypeAlias = tuple[bytes, int, int]  # the key, the version and a hash of the value
 
 
 class PresentRecords:
     """Tracks the reported records that have changed since `token`, the position at which the watch began."""
 
     def __init__(self, token: bytes) -> None:
-        self._start = decode_watch_token(token).revisions
-        self._newest = dict(self._start)
-        self._newer_versions: dict[bytes, int] = {}
+        self._start = decode_watch_token(token).revisions  # by partition
+        self._newest = dict(self._start)  # by partition, the highest version that a reported record includes
+        self._newer_versions: dict[bytes, int] = {}  # by key, the version up to which changes are left out
         self.looked_until = token
         self._unplaced: list[Copy] = []
         self._arrivals: dict[Copy, tuple[int, int]] = {}
@@ -54,7 +54,7 @@ class PresentRecords:
         return len(self._unplaced)
 
     def look_at(self, change: Change) -> None:
-        """Note a change that may have preceded the reading of its record."""
+        """Notes a change that may have preceded the reading of its record."""
         if change.record is not None and change.record.version != change.version:
             self._arrivals[copy_of(change.record)] = change.partition, change.version
 

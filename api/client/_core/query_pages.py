@@ -53,7 +53,7 @@ class QueryPages(Pages):
     """The pages of a `QueryRequest`. Its items are matches, whose index values only serve as positions."""
 
     _is_start_exact = True
-    _first_limit = 0
+    _first_limit = 0  # the size of the first request, if `begin_with` has set one
     _is_first_response = True
     is_one_read = True
     """Whether each partition was read at a single moment, so that no record can have moved behind the position."""
@@ -66,7 +66,7 @@ class QueryPages(Pages):
         self._options = {**options, "offset": offset}
         self._skip = int(offset)
         """The part of the offset that remains to be skipped, unless a node's token holds it."""
-        self._whole_skip = offset
+        self._whole_skip = offset  # the offset for a token that restarts the query
         super().__init__(query=query, **options)
         self.explanation: QueryExplanation | None = None
         """The combined explanation of all pages so far, if the request has `explain`."""

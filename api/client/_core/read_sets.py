@@ -2,6 +2,8 @@
 
 As in etcd's STM, the writes are committed on condition that all that was read is unchanged. Otherwise the function runs
 again. See docs/guide/transactions.md.
+Contending transactions take *turns* on keys (tickets.py). A query stands in that queue by a key derived from its shard,
+or else from its filter. Such filter keys are spread over *stripes*, a fixed number of keys for each prefix.
 """
 
 import threading
@@ -229,7 +231,6 @@ class ReadSet:
 
     @property
     def count(self) -> int:
-        """The number of reads and queries."""
         return len(self.read) + len(self._queries)
 
     @property

@@ -35,9 +35,9 @@ class RetryBudget:
         self.held_until: dict[tuple[type, str], float] = {}
         """Until when requests are refused unsent, by their type and endpoint. Empty unless the budget is exhausted."""
         self._tokens = RETRIES_SAVED_MAX
-        self._filled_at = -inf
+        self._filled_at = -inf  # when `take_retry` last added tokens
         self._answers_when_filled = 0
-        self._interval_ends_at = -inf
+        self._interval_ends_at = -inf  # the fields from here on compare refusals with answers, for `is_exhausted`
         self._answers_before_interval = 0
         self._gets_before_interval = 0
         self._refused_gets = 0

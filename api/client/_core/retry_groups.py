@@ -21,16 +21,13 @@ OperationResult: TypeAlias = Record | int | RingholdError
 
 @dataclass(slots=True)
 class RetryGroup:
-    """Operations of a batch that are retried together. `keys` and `results` are indexed by position in the batch.
-
-    `results` holds the final results so far. The group is complete when an attempt has given one for each operation.
-    """
+    """Operations of a batch that are retried together. `keys` and `results` are indexed by position in the batch."""
 
     retries: ReadRetryState | MutationRetryState
     partition: int | None
     keys: dict[int, bytes]
-    results: dict[int, OperationResult] = field(default_factory=dict)
-    is_complete: bool = False
+    results: dict[int, OperationResult] = field(default_factory=dict)  # the final ones so far
+    is_complete: bool = False  # whether an attempt has given a final result for each operation
 
     @property
     def positions(self) -> list[int]:

@@ -83,7 +83,7 @@ class MutationRetryState:
     """
 
     _last: RingholdError | None = None
-    _doubt: RingholdError | None = None
+    _doubt: RingholdError | None = None  # why an attempt may have been applied
 
     def __init__(self, request_id: bytes, key: bytes, anchor: int | None = None) -> None:
         self.request_id = request_id

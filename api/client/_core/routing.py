@@ -53,18 +53,14 @@ class EndpointBackoff:
 
 @dataclass(slots=True)
 class PartitionState:
-    """What the client knows of a partition.
-
-    The `leader` was elected in `term`. `log_time_ms` is the newest known log time, which the client observed at
-    `observed_at`. `is_failing` is true if the last answer for the partition was a failure.
-    """
+    """What the client knows of a partition."""
 
     leader: str | None = None
-    term: int = 0
+    term: int = 0  # in which the leader was elected
     replicas: Sequence[str] = ()
-    log_time_ms: int = 0
-    observed_at: float = -inf
-    is_failing: bool = False
+    log_time_ms: int = 0  # the newest known log time
+    observed_at: float = -inf  # when the client observed that log time
+    is_failing: bool = False  # whether the last answer for the partition was a failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,9 +94,9 @@ class Routing:
         self._config = config
         self._rng = rng
         self._addresses: Sequence[str] = self._endpoints
-        self._backoffs: dict[str, EndpointBackoff] = {}
-        self._without_quorum_until: dict[str, float] = {}
-        self._unresponsive: set[str] = set()
+        self._backoffs: dict[str, EndpointBackoff] = {}  # the endpoints at which this client has failed
+        self._without_quorum_until: dict[str, float] = {}  # those that answer, but have reached no quorum
+        self._unresponsive: set[str] = set()  # those that gossip reports as suspect or gone
         self._partitions: list[PartitionState] = []
         self._leaders: Sequence[str] = ()
         """The distinct leaders in `_partitions`, with "" for an unknown one. Only a topology changes them."""
@@ -148,7 +144,6 @@ class Routing:
         return place(key, len(self._partitions)) if self._partitions else None
 
     def leader_of(self, partition: int) -> str | None:
-        """The address of the partition's leader. None if it is unknown."""
         return self._state_of(partition).leader
 
     def settled_partition(self, key: bytes, now: float) -> PartitionState | None:
@@ -346,7 +341,6 @@ class Routing:
             self._without_quorum_until.pop(address, None)
 
     def observe_epoch(self, epoch: int) -> None:
-        """Records the topology epoch of a node. If it is newer, the topology will be requested."""
         if epoch > self._epoch:
             self._is_outdated = True
 
@@ -378,13 +372,10 @@ class Routing:
             state.log_time_ms, state.observed_at = value_ms, now
 
     def observe_error(self, partition: int | None, address: str, error: RingholdError, now: float) -> None:
-        """Records an error that a reachable endpoint returned, and the partition that it concerns, if any.
-
-        If the endpoint had no quorum, the topology is requested from another one, which may know new leaders.
-        """
+        """Records an error that a reachable endpoint returned, and the partition that it concerns, if any."""
         if partition is not None and partition < len(self._partitions):
             self._partitions[partition].is_failing = isinstance(error, Unavailable | InDoubt)
-        if error.reason in NO_QUORUM_ERRORS:
+        if error.reason in NO_QUORUM_ERRORS:  # another endpoint may know new leaders
             self._without_quorum_until[address] = now + self._config.no_quorum_backoff_s
             LOGGER.debug("avoiding %s for %.1f s: it has no quorum", address, self._config.no_quorum_backoff_s)
             self._is_outdated = True
@@ -404,12 +395,9 @@ class Routing:
             self._unresponsive.discard(address)
 
     def mark_unreachable(self, address: str, now: float) -> None:
-        """Records that the endpoint did not serve, and requests the topology to find the new leaders.
-
-        The backoff doubles with each failure in a row. Calls that fail together count as one failure.
-        """
+        """Avoids an endpoint that did not serve, twice as long for each failure in a row. Requests the topology."""
         backoff = self._backoffs.setdefault(address, EndpointBackoff())
-        if now >= backoff.until:
+        if now >= backoff.until:  # calls that fail together count as one failure
             backoff.failures += 1
         shortest_s, longest_s = self._config.endpoint_backoff_s_min, self._config.endpoint_backoff_s_max
         backoff_s = longest_pause_s(backoff.failures - 1, shortest_s, longest_s)

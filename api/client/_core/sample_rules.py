@@ -83,7 +83,7 @@ def field_uses(filter: Filter) -> dict[Path, FieldUse]:
                 use = uses.setdefault(condition.path, FieldUse(condition.path))
                 operands = _operands(condition)
                 use.operands += operands or [None]
-                use.is_negated |= is_inverted != any(each.value is None for each in operands)
+                use.is_negated |= is_inverted != any(each.value is None for each in operands)  # None matches absence
     return uses
 
 
@@ -100,7 +100,7 @@ class RecordSample:
         self.documents: list[dict[str, Any]] = []
         self._has_misencoded = False
         for value in values:
-            self._has_misencoded |= value.startswith((b'"{\\"', b"{'"))
+            self._has_misencoded |= value.startswith((b'"{\\"', b"{'"))  # JSON of JSON, or str() of a dict
             with suppress(ValueError, RecursionError):  # a value need not be JSON
                 if isinstance(document := json.loads(value), dict):
                     self.documents.append(document)
@@ -203,7 +203,7 @@ def is_misspelling(name: str, known: str) -> bool:
         return False
     start = len(commonprefix([first, second]))  # noqa: RUF071 (these are not paths)
     first, second = first[start:], second[start:]
-    if first[1:] == second or first == second[1:] or first[1::-1] + first[2:] == second:
+    if first[1:] == second or first == second[1:] or first[1::-1] + first[2:] == second:  # extra letter, or two swapped
         return True
     is_last_letter = len(first) == 1  # as in "position_x" and "position_y"
     return first[1:] == second[1:] and length >= WRONG_LETTER_LENGTH_MIN and not is_last_letter

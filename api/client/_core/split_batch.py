@@ -42,7 +42,7 @@ class SplitBatch:
         self._context = context
         self._timeout_s = timeout_s
         self._count = len(operations)
-        self._parts: list[Sequence[int]] = []
+        self._parts: list[Sequence[int]] = []  # for each of `calls`, the positions of its operations
         self.calls: list[BatchCall] = []
         # The first release places keys differently, and a batch with a part that it lacks is refused as a whole.
         may_split = context.routing.partition_count and not context.routing.is_first_release

@@ -77,7 +77,7 @@ class TurnTicket:
             self.number = min(last + 1, NUMBER_MAX)
             self.ticket_id = self._context.rng.randbytes(REQUEST_ID_BYTES)
         self.has_turn = False
-        keys = dict.fromkeys(read, False) | dict.fromkeys(written, True)
+        keys = dict.fromkeys(read, False) | dict.fromkeys(written, True)  # True for a written key
         return cast("Call[bool]", TakeTurnCall(context=self._context, ticket=self, keys=keys, deadline=deadline))
 
     def take_last(self, key: bytes, deadline: float) -> Call[bool]:
@@ -191,7 +191,7 @@ class Reservation:
     """
 
     def __init__(self, context: CallContext, prefix: bytes) -> None:
-        self.may_succeed = True
+        self.may_succeed = True  # whether another try is worthwhile
         self.candidates = context.job_candidates.get(prefix, 1)
         self._context = context
         self._prefix = prefix
@@ -214,7 +214,7 @@ class Reservation:
     def handle(self, event: Event, _now: float) -> Effect[Record | None]:
         if not isinstance(event, ResponseReceived) or not event.response.HasField("first_free"):
             return Finish(None)  # the node has failed, or is of an earlier release
-        position = event.response.first_free
+        position = event.response.first_free  # past the end if all are reserved
         is_reserved = position < len(self._records)
         self.may_succeed = is_reserved or len(self._records) == self.candidates < CANDIDATES_MAX
         # Shrink slowly, because a second read costs more than a longer one.

@@ -93,7 +93,6 @@ class UsageCall(AnyReleaseCall[Usage]):
 def count_request(
     prefix: Text, *, depth: int, limit: int | None, separators: Text, partition: int | None, max_age: Duration
 ) -> usage_pb2.CountUsageRequest:
-    """Builds the request of `Admin.usage`. Raises InvalidRequest and TypeError."""
     request = usage_pb2.CountUsageRequest(
         prefix=to_bytes("prefix", prefix),
         separators=to_bytes("separators", separators),
@@ -108,7 +107,6 @@ def count_request(
 
 
 def quota_request(prefix: Text, bytes_max: int) -> usage_pb2.ChangeQuotaRequest:
-    """Builds the request that sets a quota. Raises InvalidRequest and TypeError."""
     limit = within("bytes_max", bytes_max, 0, BYTES_MAX)
     return usage_pb2.ChangeQuotaRequest(prefix=to_bytes("prefix", prefix), bytes_max=limit)
 

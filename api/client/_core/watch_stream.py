@@ -89,6 +89,7 @@ class WatchMultiplexer:
         """The position before the unread changes, as a token of the watch's own selection."""
         with self._lock:
             own, last = decode_watch_token(watch.own_token), decode_watch_token(watch.token)
+            # In each partition, the position just before its earliest unread change.
             unread = {change.partition: change.version - 1 for change in reversed(watch.unread)}
         revisions = {partition: last.revisions[partition] for partition in own.revisions}
         return WatchToken(own.selection, revisions | unread).encode()

@@ -29,8 +29,8 @@ GROWING_SHARE = 0.5
 DOUBLING_SHARE = 0.2
 """Below these fractions of the allowed delay, a full window grows by SLOW_GROWTH per round trip, or doubles."""
 SLOW_GROWTH = 0.2
-SHRINK_MIN = 0.8
-SHRINK_MAX = 0.3
+SHRINK_MIN = 0.8  # the factor for the limit after a round that is barely too slow
+SHRINK_MAX = 0.3  # the lowest such factor
 PLACES_PER_REFUSAL = 2
 ROUND_CALLS_MAX = 16
 """The most calls in a round. Their median decides, so a few that wait for a lock or a leader throttle no others."""
@@ -38,7 +38,7 @@ ROUND_CALLS_MAX = 16
 INTERVAL_S = 0.5
 REFUSAL_MEMORY_S = 2.0
 """How long after a node's refusal stalled calls are taken as a sign of overload."""
-OPENING_FACTOR = 1.2
+OPENING_FACTOR = 1.2  # a limit that grows faster in one interval has not yet found the capacity
 RATE_SMOOTHING = 0.5
 
 PATIENCE_SHARE = 0.5
@@ -71,7 +71,11 @@ class Place:
 
 
 class Window:
-    """The running and waiting calls of one lane and `Call.window_key`. Each place must `leave` in the end."""
+    """The running and waiting calls of one lane and `Call.window_key`. Each place must `leave` in the end.
+
+    It adapts in three ways. `_adjust` raises the limit after each fast call. `_end_round` lowers it if the median of a
+    *round* of calls is slow. `_end_interval` starts *shedding* (refusing new calls) if the queue keeps growing.
+    """
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.limit = float(initial)
@@ -79,12 +83,12 @@ class Window:
         self.waiting: OrderedDict[Place, None] = OrderedDict()
         self._lowest = lowest
         self._initial = initial
-        self._idle_latency_s = inf
-        self._latencies: list[float] = []
+        self._idle_latency_s = inf  # the latency at rest
+        self._latencies: list[float] = []  # of the current round
         self._shrunk_at = -inf
         self._moved_at = 0.0
         """When a call was last admitted, or the limit last grew because none was."""
-        self._stall_step = 1
+        self._stall_step = 1  # how many more calls the next stall admits
         self._refused_at = self._delayed_at = self._sheds_until = -inf
         self._failures = 0
         self._timeout_s_max: float
@@ -206,9 +210,9 @@ class Window:
 
     def _reset_queue_statistics(self, now: float) -> None:
         self._interval_at, self._limit_before = now, self.limit
-        self._ended: int = 0
-        self._calls_max = self._rises = 0
-        self._rate = self._timeout_s_max = 0.0
+        self._ended: int = 0  # the calls completed in this interval
+        self._calls_max = self._rises = 0  # the peak of running and waiting calls, and how often it has risen
+        self._rate = self._timeout_s_max = 0.0  # completed calls per second, and the longest timeout in the queue
         self._is_shedding = False
 
     def _end_interval(self, rate: float, now: float) -> None:

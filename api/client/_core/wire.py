@@ -415,7 +415,7 @@ def change_of(change: kv_pb2.Change) -> Change:
 
 
 def optional_record(field: kv_pb2.Record) -> Record | None:
-    return found_record(field, False, 0) if field.version else None
+    return found_record(field, False, 0) if field.version else None  # an unset record has version 0
 
 
 def scan_request(
@@ -443,7 +443,6 @@ def select(
     start: Text | None,
     end: Text | None,
 ) -> None:
-    """Sets the prefix or the range of a query."""
     if prefix is not None:
         query.prefix = to_bytes("prefix", prefix)
         return
@@ -501,7 +500,6 @@ def items_of(query: PageRequest, page: Any) -> list[Any]:
 
 
 def found_record(found: kv_pb2.Record, stale: bool, behind_ms: int | None) -> Record:
-    """Converts a record in a page."""
     indexes, ttl_s = indexes_of(found.indexes), found.ttl_ms / 1000 or None
     return Record(found.key, found.value, found.version, found.create_version, indexes, stale, behind_ms, ttl_s)
 
@@ -529,6 +527,7 @@ def _value_of(message: Message, field: Any) -> object:
         return None
     if field.enum_type:
         known = field.enum_type.values_by_number  # a newer node may send others
+        # Value 0 is named PREFIX_UNSPECIFIED, which gives the prefix to remove.
         return known.get(value, known[0]).name.removeprefix(known[0].name.removesuffix("UNSPECIFIED"))
     is_repeated = isinstance(value, MutableSequence)  # no attribute of `field` tells that in protobuf 4 and in 7
     if field.message_type:

@@ -25,6 +25,7 @@ class ChannelPool(Generic[Opened]):
         self._first_failed_at: dict[str, float] = {}
 
     def open(self, address: str) -> Opened:
+        """Opens and stores a channel. An address `name:port@ip` connects to that IP, and checks the name for TLS."""
         named, ip = split_ip(address)
         for other in self.opened.copy():
             if ip and other.startswith(f"{named}@"):  # an earlier IP address of the node

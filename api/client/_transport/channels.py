@@ -29,8 +29,6 @@ RECONNECT_S_MAX = 2.0
 
 
 class RemoteMethod(NamedTuple):
-    """The path of a gRPC method, the type of its response, and whether both directions are streams."""
-
     path: str
     response: type[Message]
     is_stream: bool

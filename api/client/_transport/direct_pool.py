@@ -50,7 +50,6 @@ class NodeSockets:
     paused_until: float = -inf
 
     def open_sockets(self) -> list[DirectSocket]:
-        """The open connections, both idle and in use."""
         return [each for reference in self.opened if (each := reference()) is not None and not each.is_closed]
 
     def record_failure(self) -> None:
@@ -147,7 +146,7 @@ class DirectPool:
         # `socket` imports this at its first use. After a fork during an import in the new thread, the child would wait
         # forever for the lock of that module, in each of its own connections.
         codecs.lookup("idna")
-        if sockets.opener.setdefault(None, claim) is not claim:
+        if sockets.opener.setdefault(None, claim) is not claim:  # an atomic test-and-set: another thread won
             return
         is_started = False
         try:

@@ -116,7 +116,7 @@ def unusable(message: str) -> InvalidRequest:
 
 
 def explain_failure(error: RingholdError, tls: ClientTls | None) -> RingholdError:
-    """Add what is wrong with `tls` to an error, if the connection failed because of it.
+    """Adds what is wrong with `tls` to an error, if the connection failed because of it.
 
     >>> failed = error_for("NO_ENDPOINT", "can't connect to the node: ... last error: UNAVAILABLE: ...: Socket closed")
     >>> explain_failure(failed, None).message[:58]

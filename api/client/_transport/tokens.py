@@ -46,14 +46,14 @@ class TokenSupply:
         if not isinstance(event, AttemptFailed) or event.error.reason != Reason.UNAUTHENTICATED:
             self._new_tokens_refused = 0
             return event
-        refused, *rest = sent.metadata
+        refused, *rest = sent.metadata  # `authorize` has put the token first
         if refused in self._credentials:
             self._new_tokens_refused = self._new_tokens_refused + 1 if now_s() - self._fetched_at < NEW_TOKEN_S else 0
             if self._new_tokens_refused >= NEW_TOKENS_REFUSED_MAX:
                 self._new_tokens_refused = 0
                 return event
             self._renew()
-        if refused in self._credentials:
+        if refused in self._credentials:  # renewing has brought no other token
             self._new_tokens_refused = 0
             return event if self._failure is None else self._denied(event.error.message)
         timeout_s = max(ATTEMPT_S_MIN, sent_at + sent.timeout_s - now_s())
