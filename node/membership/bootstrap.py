@@ -1,6 +1,9 @@
 """Makes this node a member of a cluster: it creates one, joins one, or waits. `formation.py` decides which.
 
-See docs/internals/cluster.md.
+Each try asks the seeds and the members of gossip for their state; if there are many, first only a sample. The nodes of
+the first topology are the *founders*, and the cluster is *formed* once a majority of them has adopted it. A node with a
+`rebuilt_engine`, an empty one that replaces a lost one, only returns to its former cluster. See
+docs/internals/cluster.md.
 """
 
 import asyncio
@@ -51,10 +54,7 @@ REQUEST_FIRST = b"founding"
 
 
 class Bootstrap:
-    """Creates or joins a cluster. Does nothing if this node is already a member of a formed one.
-
-    `members` returns the members that gossip knows.
-    """
+    """Creates or joins a cluster, unless this node is in a formed one. `members` returns those that gossip knows."""
 
     def __init__(
         self,
@@ -91,10 +91,9 @@ class Bootstrap:
         return formation_state(self._settings, self._store)
 
     async def check_seeds(self) -> None:
-        """Contact every seed once, to log those that belong to another cluster.
+        """Ask each seed again and again until it answers, to log those that belong to another cluster.
 
-        Such a seed is a wrong setting, or its address was given to another machine. Returns when all seeds have
-        answered.
+        Such a seed is a wrong setting, or its address was given to another machine.
         """
         pending = list(self._seeds)
         retry_s = RETRY_S_MIN
@@ -143,7 +142,7 @@ class Bootstrap:
         answers = await self._request_states(addresses)
         decision = self._decide(answers)
         if isinstance(decision, CreateCluster) and self._settings.possible_members:
-            # Seeds that have all lost their disks look like those of a first start.
+            # Seeds that have all lost their disks look like those of a first start. So ask further addresses, too.
             others = await self._request_states(self._settings.possible_members)
             members = {address: state for address, state in others.items() if state.cluster_id}
             decision = decide(own, self._seeds[0], answers | members)
@@ -156,16 +155,17 @@ class Bootstrap:
                 self._wait_for(reason)
 
     async def _try_sample(self, addresses: Sequence[str]) -> bool:
-        """Ask the first of these nodes and a few others, and join if one has a cluster. Returns whether to ask all.
+        """Ask the first of these nodes and a few others, and join if one has a cluster.
 
-        A sample never decides to create a cluster, because a node outside of it may have one.
+        Returns True if the caller must now ask all nodes, and False if this try is over, whether it has joined or must
+        wait. A sample never decides to create a cluster, because a node outside of it may have one.
         """
         own, first = self.own_state(), addresses[0]
         answers = await self._request_states([first, *self._rng.sample(addresses[1:], SAMPLE_SIZE)])
         if isinstance(decision := self._decide(answers), JoinCluster):
             await self._join_cluster(decision.address)
             return False
-        may_create = first in answers and answers[first].node.id == own.node.id
+        may_create = first in answers and answers[first].node.id == own.node.id  # this node is the first seed
         if may_create or self._clock.now() >= self._census_at:
             self._census_at = self._clock.now() + CENSUS_INTERVAL_S
             return True
@@ -321,7 +321,6 @@ def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationSt
 
 
 def own_member(settings: NodeSettings, process: ProcessIncarnation, store: TopologyStore) -> Member:
-    """This node as a gossip member."""
     return Member(
         node=settings.node,
         generation=process.generation,

@@ -53,6 +53,7 @@ class GossipedPositions:
     reported: ReportedPositions
 
     def report_for(self, member: Member) -> str:
+        """The position known for a node, in hexadecimal; empty if there is none, or if it is from that very process."""
         reported = self.reported.get(member.node.id)
         if member.node.id == self.node_id:
             reported = ReportedPosition.of_own_engine(self.node_id, *self.own[:2], self.progress.synced)
@@ -61,6 +62,7 @@ class GossipedPositions:
         return reported.encode().hex()
 
     def lacks(self, report: str) -> bool:
+        """Whether this node's disk lacks the position in a report about it."""
         try:
             reported = decode_report(report)
         except (ValueError, Damaged):  # no process has made this report
@@ -108,8 +110,8 @@ class ClusterMembership:
         )
         self.round_trips: dict[str, Histogram] = {}
         """The round-trip times of gossip, by id, for each other node of the topology that is not REMOVED."""
-        self._leaving: set[str] = set()
-        self._departing: dict[str, PeerAddress] = {}
+        self._leaving: set[str] = set()  # LEAVING in the last topology
+        self._departing: dict[str, PeerAddress] = {}  # REMOVED since, and connected for up to DEPARTURE_S
         self.proximity = Proximity()
         self.gossip = GossipAgent(
             membership=membership,

@@ -44,15 +44,11 @@ class FormationState:
 
 @dataclass(frozen=True, slots=True)
 class CreateCluster:
-    """Create a cluster of these nodes."""
-
     nodes: Sequence[FormationState]
 
 
 @dataclass(frozen=True, slots=True)
 class JoinCluster:
-    """Join the cluster of the node at this address."""
-
     address: str
 
 
@@ -72,10 +68,7 @@ def hash_of_seeds(seeds: Sequence[str]) -> str:
 
 
 def decide(own: FormationState, first_seed: str, answers: Mapping[str, FormationState]) -> Decision:
-    """What a node without a cluster should do.
-
-    `answers` has the states of the nodes that answered, this one included, by the address that was contacted.
-    """
+    """What a node without a cluster should do. `answers` has the states by contacted address, its own included."""
     others = {state.node.id: state for state in answers.values() if state.node.id != own.node.id}
     members = [(address, state) for address, state in answers.items() if state.cluster_id]
     if members:
@@ -122,10 +115,7 @@ def with_further_processes(founders: Sequence[FormationState], answers: Iterable
 
 
 def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationState]) -> JoinCluster | WaitForCluster:
-    """What a node with a rebuilt engine should do: return to its own cluster. It never creates or joins another.
-
-    `answers` is as in `decide`.
-    """
+    """Like `decide`, for a node with a rebuilt engine: it returns to its own cluster, and never creates another."""
     members = [(address, state) for address, state in answers.items() if state.cluster_id == cluster_id]
     if members:
         return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])

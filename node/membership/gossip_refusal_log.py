@@ -9,7 +9,7 @@ REASON_LENGTH_MAX = 300
 
 
 class GossipRefusalLog:
-    """Repetitions are limited by `LogRateLimit`, so that no other machine can fill the disk."""
+    """Logs refusals. Repetitions are limited by `LogRateLimit`, so that no other machine can fill the disk."""
 
     def __init__(self, *, warn: EventLog, clock: Clock) -> None:
         self._warn = warn

@@ -63,10 +63,7 @@ def conflict_with_member(own: Member, other: Member, *, is_blank: bool) -> Ident
 def conflict_with_reported_position(
     own: ProcessIncarnation, reported: ReportedPosition, *, is_blank: bool
 ) -> IdentityConflict:
-    """The error if an earlier process of this node reported an engine position that this disk lacks.
-
-    `is_blank`: this engine was rebuilt and has no replicas yet.
-    """
+    """The error if this disk lacks a position that an earlier process reported. `is_blank` is as above."""
     known = (
         f"this node has reported {reported.position} to the other nodes in generation {reported.generation}, but its "
         f"engine was opened at {own.opened}, without some of what that process wrote"

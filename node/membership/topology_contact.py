@@ -1,8 +1,8 @@
 """Keeps the lease under which this node may act on the access rules in its copy of the topology.
 
 A node that is paused or half connected misses a revocation and can't notice that. So it holds its rules under a lease
-(Gray and Cheriton, 1989), which only the leader of the system group renews. A node without users needs no lease,
-until a heartbeat says that it has missed the first one. See docs/operate/security.md.
+(Gray and Cheriton, 1989), which only the leader of the system group renews. A node without users needs no lease, until
+a heartbeat says that it has missed the first user's creation. See docs/operate/security.md.
 """
 
 import asyncio
@@ -33,10 +33,10 @@ class TopologyContact:
         self._committed_epoch = committed_epoch
         self._clock = clock
         self._adopted: Topology | None = None
-        self._has_users = asyncio.Event()
+        self._has_users = asyncio.Event()  # set while a lease is required, also if only a peer says so
         self._reported_epoch = 0
         """The highest epoch that has users according to a peer, while this node has none."""
-        self._current_until = -math.inf
+        self._current_until = -math.inf  # the end of the lease
         self._offer = (0, -math.inf)
         """The last epoch that the leader has named, and the end of the lease once this node has adopted it."""
 

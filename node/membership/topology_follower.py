@@ -18,8 +18,6 @@ ADOPTION_POLL_S = 0.02
 
 
 class TopologyFollower:
-    """Fetches newer topologies while `run` runs."""
-
     def __init__(
         self, *, store: TopologyStore, bootstrap: Bootstrap, members: Callable[[], Sequence[Member]], clock: Clock
     ) -> None:

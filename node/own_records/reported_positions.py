@@ -1,8 +1,9 @@
 """The durable engine position that each peer has reported, used to detect peers that run on an old state of their disk.
 
-A backup that is restored starts with the next generation, like a restart, but without votes and acknowledgements that
-its node gave after the backup. A restart never lacks a write that was reported as synced; a restored backup does. See
-docs/internals/network.md, "Old and copied disks".
+A *position* is an engine's id and the number of its last synced batch. A backup that is restored starts with the next
+generation, like a restart, but without votes and acknowledgements that its node gave after the backup. A restart never
+lacks a write that was reported as synced; a restored backup does. See docs/internals/network.md, "Old and copied
+disks".
 """
 
 from collections.abc import Iterable
@@ -29,8 +30,8 @@ Positions that were not written are lost if this process crashes, and those that
 fails. This node then accepts a backup that was made in that time, unless another node reports a higher position.
 """
 
-_NUMBERS = Struct(">QQQQ")
-_FORMAT = Struct(">QQQQ16s")
+_NUMBERS = Struct(">QQQQ")  # generation, nonce, engine id, batch number
+_FORMAT = Struct(">QQQQ16s")  # the same, and `ReportedPosition.checksum`
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +49,6 @@ class ReportedPosition:
 
     @staticmethod
     def of_own_engine(node_id: str, generation: int, nonce: int, position: EnginePosition) -> "ReportedPosition":
-        """The report of a process about itself."""
         checksum = xxh3_128_digest(_NUMBERS.pack(generation, nonce, *position) + node_id.encode())
         return ReportedPosition(generation, nonce, position, checksum)
 

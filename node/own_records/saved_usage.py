@@ -35,15 +35,15 @@ class SavedUsageCounter(msgspec.Struct, array_like=True):
 
 def load_usage_counters(engine: Reader, report: Callable[[Damaged], None]) -> dict[bytes, SavedUsageCounter | None]:
     """The counters, by the stored key with which their rows begin. A damaged one is reported, and is None."""
-    found: dict[bytes, SavedUsageCounter | None] = {}
+    counters: dict[bytes, SavedUsageCounter | None] = {}
     for key, stored in scan_all(engine, USAGE_COUNTER_PREFIX, prefix_end(USAGE_COUNTER_PREFIX)):
         start = key.removeprefix(USAGE_COUNTER_PREFIX)
         try:
-            found[start] = _decode(stored)
+            counters[start] = _decode(stored)
         except Damaged as error:
-            found[start] = None
+            counters[start] = None
             report(error)
-    return found
+    return counters
 
 
 def _decode(stored: bytes) -> SavedUsageCounter:

@@ -20,12 +20,12 @@ from ..storage.synced_position import NO_POSITION, EnginePosition
 START_PREFIX = node_key("start/")
 UNKNOWN_NONCE = 0
 
-_FORMAT = Struct(">QQQQ")
+_FORMAT = Struct(">QQQQ")  # generation, nonce, and the engine's id and batch number when it was opened
 _GENERATION = attrgetter("generation")
 
 
 class ProcessIncarnation(NamedTuple):
-    """One process of a node, and the position of its engine when the process opened it."""
+    """One process of a node, and its engine's position at its start. The random `nonce` tells disk copies apart."""
 
     generation: int
     nonce: int

@@ -149,10 +149,7 @@ class TopologyStore:
             self._make_current(topology)
 
     def repair(self, key: bytes) -> bool:
-        """Rewrite a damaged topology record from memory.
-
-        Returns False if `key` is not such a record, or if a topology is being adopted right now.
-        """
+        """Rewrite a damaged topology record from memory. False for any other `key`, or during an adoption."""
         topology = {TOPOLOGY_KEY: self._current, FIRST_TOPOLOGY_KEY: self._first_topology}.get(key)
         if topology is None or self._adoption.locked():
             return False

@@ -51,10 +51,7 @@ class Opening:
 
 
 class Authenticator:
-    """Exchanges hellos on new streams.
-
-    `report_refusal` is called with the address of a caller that does not know the cluster secret, and the reason.
-    """
+    """Exchanges hellos on new streams. `report_refusal` gets the address of a caller without the secret, and why."""
 
     def __init__(
         self,
@@ -98,8 +95,8 @@ class Authenticator:
         if not isinstance(message, bytes):
             return None
         try:
-            peer_challenge, rest = split(message, CHALLENGE_BYTES)
-            proof, encoded = split(rest, PROOF_BYTES)
+            peer_challenge, proof_and_hello = split(message, CHALLENGE_BYTES)
+            proof, encoded = split(proof_and_hello, PROOF_BYTES)
             proved = (kind.encode(), challenge, peer_challenge, encoded)
             secret = self._secrets.find(proof, OPENING, *proved)
             if secret is None:

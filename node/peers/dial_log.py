@@ -100,7 +100,6 @@ class DialLog:
             self._warn("peer_unreachable", peer=self._name_of(peer_id), **figures)
 
     def record_success(self, peer_id: str, kind: str) -> None:
-        """Record that a connection of this kind is open."""
         peer = self._peers.get(peer_id)
         if peer is None:
             return
@@ -111,7 +110,6 @@ class DialLog:
                 self._warn("peer_reachable", peer=self._name_of(peer_id))
 
     def retain(self, peer_ids: Iterable[str]) -> None:
-        """Forget all other peers."""
         retained = set(peer_ids)
         self._peers = {peer_id: peer for peer_id, peer in self._peers.items() if peer_id in retained}
 

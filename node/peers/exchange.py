@@ -61,8 +61,6 @@ class RequestLost(Exception):
 
 
 class RequestServer(Protocol):
-    """Answers the requests of peers."""
-
     def serve(self, request: Request, respond: Respond) -> None:
         """Call `respond` exactly once, now or later. The exchange sets the id of the reply."""
 
@@ -99,7 +97,7 @@ class ExchangeConfig:
 
 @dataclass(slots=True)
 class PendingRequest:
-    """A request without a reply."""
+    """A request without a reply. It fails at `check_at`, unless it may use `overtime_s` (`Exchange.request`)."""
 
     reply: asyncio.Future[Any]
     check_at: float
@@ -107,7 +105,7 @@ class PendingRequest:
     is_working: Callable[[], bool] | None
     packed_as: type[PackedReads | PackedCommands] | None = None
     is_sent: bool = False
-    bytes_at_check: int = 0
+    bytes_at_check: int = 0  # what the session had received at the last check, to see whether more is arriving
 
 
 class RequestQueue(SendQueue[Frame]):
@@ -211,7 +209,6 @@ class Exchange:
 
     @property
     def pending_requests(self) -> int:
-        """Requests to all peers without a reply."""
         return sum(len(queue.pending) for queue in self.queues.all())
 
     def request(
@@ -231,7 +228,7 @@ class Exchange:
         """
         queue, pending = self._add_pending(peer_id, timeout_s, overtime_s, is_working)
         allowed_s = timeout_s if is_working is None else timeout_s + overtime_s
-        request.id = self._last_id
+        request.id = self._last_id  # `_add_pending` has just assigned it
         request.timeout_ms = max(1, int(allowed_s * 1000))
         queue.requests.append(request)
         return pending.reply
@@ -289,7 +286,7 @@ class Exchange:
 
     def _send_soon(self, queue: RequestQueue) -> None:
         """Send the queue's messages after the callbacks that are ready now, which may add further ones."""
-        if not queue.is_flushed:
+        if not queue.is_flushed:  # its task is sending already, and takes these messages next
             queue.notify()
             return
         if not self._due:
@@ -399,7 +396,7 @@ class Exchange:
         if found:
             rows, terms, times_ms, may_return = zip(*found, strict=True)
             packed = PackedRows(ids=ids, rows=rows, terms=terms, log_times_ms=times_ms, versions_may_return=may_return)
-            self._respond(queue, 0, Reply(packed_rows=packed))
+            self._respond(queue, 0, Reply(packed_rows=packed))  # the id 0 marks a reply to many reads
         return others
 
     def _serve_commands(self, queue: RequestQueue, sent: PackedCommands) -> list[Request]:
@@ -448,7 +445,7 @@ class Exchange:
             return
         if (size := reply.ByteSize()) > SMALL_REPLY_BYTES_MAX:
             free = self._config.unsent_reply_bytes_max - sum(each.reply_bytes for each in self.queues.all())
-            if queue.reply_bytes >= free:
+            if queue.reply_bytes >= free:  # so one peer gets at most half of what the others leave
                 reply, size = Reply(failure=Failure(reason="LOST", message="there was no room for the reply")), 0
         reply.id = request_id
         queue.replies.append(reply)
@@ -516,7 +513,7 @@ def reply_with(answer: PackedRow) -> Reply:
 def accept_replies(queue: RequestQueue, frame: Frame) -> None:
     """Complete the requests that a frame answers."""
     for reply in frame.replies[:]:  # a slice is faster than the iterator of protobuf
-        if not reply.id:
+        if not reply.id:  # packed rows, which carry their own ids
             accept_packed(queue, PackedReads, row_lists(reply.packed_rows))
         elif (pending := queue.pending.get(reply.id)) is not None and pending.is_sent:
             del queue.pending[reply.id]

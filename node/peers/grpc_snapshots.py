@@ -80,7 +80,6 @@ class SnapshotSenders:
             await stream.abort(grpc.StatusCode.UNAVAILABLE, "this node is stopping")
 
     def stop(self) -> None:
-        """End all streams."""
         for task in self._tasks:
             task.cancel()
 

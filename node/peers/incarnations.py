@@ -2,8 +2,9 @@
 
 A node that runs on a copy or an old state of its disk lacks votes and acknowledgements that it has given. Its messages
 must not count. So each stream begins with a hello in both directions, and each side checks the other's before it reads
-anything else. The check uses the hellos received so far, the incarnations that gossip has stored, and the engine
-positions that the peer has reported. See docs/internals/network.md, "Hello".
+anything else. A process is identified by generation and nonce, which the code compares as `incarnation[:2]`. The check
+uses the hellos received so far, the incarnations that gossip has stored, and the engine positions that the peer has
+reported. See docs/internals/network.md, "Hello".
 """
 
 from collections.abc import Callable, Sequence
@@ -40,8 +41,8 @@ class OldDiskReported:
 class Incarnations:
     """The incarnation of this process, and the newest accepted one of each peer.
 
-    `progress` is the progress of this node's engine. `reported` has the positions that peers have reported.
-    `starts` are the earlier processes on this disk. An *incarnation* identifies a process by generation and nonce.
+    `progress` is the progress of this node's engine. `reported` has the positions that peers have reported. `starts`
+    are the earlier processes on this disk.
     """
 
     def __init__(
@@ -155,7 +156,7 @@ class Incarnations:
 def nonce_with_checksum(node_id: str, generation: int, nonce: int) -> int:
     """The nonce of a process, given `NONCE_BITS` random bits. Only the node itself calls this to make one.
 
-    The result is `nonce` if that is from this node and generation.
+    It also verifies a nonce: the result equals `nonce` if that is from this node and generation.
     """
     random_part = nonce >> NONCE_CHECKSUM_BITS
     checksum = xxh3_64_intdigest(f"{node_id} {generation} {random_part}".encode()) >> 64 - NONCE_CHECKSUM_BITS

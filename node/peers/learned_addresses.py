@@ -42,8 +42,8 @@ class LearnedAddresses:
         self._log = log
         self._ips: dict[str, str] = {}
         """The learned IP address of each name."""
-        self._checked_at: dict[str, float] = {}
-        self._due: dict[str, None] = {}
+        self._checked_at: dict[str, float] = {}  # by IP address, when a call back was last scheduled
+        self._due: dict[str, None] = {}  # the IP addresses that wait for their call back
         self._has_due = asyncio.Event()
         self._failed_ips: dict[str, str] = {}
         """The learned IP address at which the last attempt has failed, by advertised address."""

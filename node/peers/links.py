@@ -85,20 +85,20 @@ class FrameNumbers:
 
 @dataclass(slots=True)
 class Link:
-    """What this node knows about its connections to one peer."""
+    """What this node knows about its connections to one peer. A *round* is one interval of its own heartbeats."""
 
     sessions: dict[Carrier, FrameNumbers] = field(default_factory=lambda: {each: FrameNumbers() for each in Carrier})
-    newest: Heartbeat = field(default_factory=Heartbeat)
-    silent_checks: int = 0
+    newest: Heartbeat = field(default_factory=Heartbeat)  # the peer's newest heartbeat
+    silent_checks: int = 0  # checks since then, unless the link may be resting
     state: LinkState = LinkState.STEADY
     works_since: float = inf
     """When all carriers began to work; inf if they have not since the last failure, or since the peer's start."""
     failures: int = 0
     frames: int = 0
     """The number of frames of both sessions in both directions, as of the last round of heartbeats."""
-    unused_rounds: int = 0
-    unheard_rounds: int = 0
-    skipped_rounds: int = 0
+    unused_rounds: int = 0  # rounds in a row in which the link was not needed, and had no frame
+    unheard_rounds: int = 0  # rounds without need since the peer's last heartbeat
+    skipped_rounds: int = 0  # unused rounds since this node's last heartbeat
     offered_rest_in: int = 0
     """The number of the first of this node's heartbeats since which all have said `may_rest`; 0 if the last has not."""
     presumed_alive_until: float = -inf
@@ -227,7 +227,7 @@ class Links:
             link.failures = 0
         is_down = self._misses_requests(link) or link.newest.misses_requests
         if is_down or self._is_stalled(link, Carrier.RAFT) or link.newest.misses_raft:
-            link.failures += link.works_since <= now
+            link.failures += link.works_since <= now  # counts only if it has worked since the last failure
             link.works_since = inf
             state = LinkState.DOWN if is_down else LinkState.WITHOUT_RAFT
         else:

@@ -269,7 +269,7 @@ class NetworkTransport:
         return raft_route(self.accept_raft, self._frame_bytes_max)
 
     async def accept_raft(self, socket: RaftWebSocket) -> None:
-        """Serve a WebSocket that a peer has opened. Returns when either side has ended it."""
+        """Serve a WebSocket of any kind that a peer has opened. Returns when either side has ended it."""
         if socket.kind == Frame.__name__:
             await self._accept(socket, Frame, self._run_requests)
         elif socket.kind == Heartbeat.__name__:
@@ -510,16 +510,13 @@ class NetworkTransport:
         handler.receive_heartbeat(stream.peer_id, heartbeat)
 
     async def _receive(self, stream: PeerStream[Message], handle: Callable[[Message], None]) -> None:
-        """Pass each message to `handle` until either side ends the stream.
-
-        Raises InvalidMessage, after which the peer is refused for a while.
-        """
+        """Pass each message to `handle` until the stream ends. Raises InvalidMessage, and then refuses the peer."""
         reading = asyncio.ensure_future(self._read(stream, handle))
         reading.add_done_callback(lambda _: stream.ended.set())
         try:
             await stream.ended.wait()
             if reading.done():
-                reading.result()
+                reading.result()  # raises the reader's error, if any
         finally:
             reading.cancel()
 

@@ -20,8 +20,6 @@ AcceptStream: TypeAlias = Callable[[AcceptedStream], Awaitable[None]]
 
 
 class PeerMethod(StrEnum):
-    """The methods of the service."""
-
     EXCHANGE = "Exchange"
     HEARTBEATS = "Heartbeats"
     SNAPSHOT = "Snapshot"
@@ -32,7 +30,6 @@ def is_peer_method(path: str) -> bool:
 
 
 def peer_service(methods: Mapping[PeerMethod, AcceptStream]) -> grpc.GenericRpcHandler:
-    """The service for a gRPC server."""
 
     def handler(accept: AcceptStream) -> "grpc.RpcMethodHandler[Any, Any]":
         async def handle(_: object, context: Any) -> None:
@@ -44,5 +41,4 @@ def peer_service(methods: Mapping[PeerMethod, AcceptStream]) -> grpc.GenericRpcH
 
 
 def call_peer(channel: grpc.aio.Channel, method: PeerMethod) -> ByteCall:
-    """Open a stream."""
     return channel.stream_stream(f"/{SERVICE}/{method}")()

@@ -87,10 +87,7 @@ class QueuedMessage(msgspec.Struct, frozen=True):
 
 
 class RaftQueue(SendQueue[RaftFrame]):
-    """The unsent messages of one session.
-
-    They are sent without waiting for more, because a group commit posts the messages of all groups at once.
-    """
+    """The unsent messages of a session. They wait for no others: a group commit posts those of all groups at once."""
 
     def __init__(self, *, session: Session[RaftFrame], numbers: FrameNumbers, config: RaftExchangeConfig) -> None:
         super().__init__(session)
@@ -119,7 +116,7 @@ class RaftQueue(SendQueue[RaftFrame]):
             return False
         frame = self._frame_of(messages, last_received_heartbeat)
         if frame.ByteSize() > self._config.frame_bytes_max:
-            self.numbers.sent -= 1
+            self.numbers.sent -= 1  # take back the number of the frame that is not sent
             return False
         self.session.send_now(frame)
         return True

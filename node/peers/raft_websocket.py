@@ -1,4 +1,7 @@
-"""The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes."""
+"""The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes.
+
+Despite the names, they carry requests and heartbeats as well as Raft frames, each kind on a WebSocket of its own.
+"""
 
 import asyncio
 import types
@@ -157,9 +160,9 @@ class RaftWebSocket:
         """
         sending = self._socket.send_bytes(message)
         try:
-            awaited = sending.send(None)
+            awaited = sending.send(None)  # run the coroutine's first step here, without a task
         except StopIteration:
-            return
+            return  # it has ended, so the message is written
         self._write_has_finished.clear()
         self._unfinished_write = asyncio.create_task(self._finish_write(resume_coroutine(sending, awaited)))
         self._unfinished_write.add_done_callback(self._forget_write)

@@ -108,7 +108,6 @@ class SendQueues(Generic[QueueKind]):
         self._senders[peer_id] = self._supervisor.spawn(f"{self._name} to {peer_id}", self._send(queue))
 
     def remove(self, queue: QueueKind) -> None:
-        """Remove the queue of a session that has ended."""
         peer_id = queue.session.peer_id
         del self._queues[peer_id]
         self._senders.pop(peer_id).cancel()

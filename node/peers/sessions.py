@@ -43,7 +43,6 @@ class PeerSessions:
         self.transport.set_peers(addresses)
 
     async def watch_links(self) -> None:
-        """Check the links until cancelled."""
         await self._links.run(on_down=self.requests.give_up_requests)
 
     def is_connected(self, peer_id: str) -> bool:

@@ -98,8 +98,6 @@ class PeerStream(Generic[Message]):
 
 
 class StreamSession(Generic[FrameKind]):
-    """The `Session` of a stream of frames."""
-
     def __init__(self, stream: PeerStream[FrameKind]) -> None:
         self._stream: PeerStream[FrameKind] = stream
         self._socket = stream.stream.socket if isinstance(stream.stream, MessageStream) else None
@@ -172,7 +170,7 @@ async def read_message(stream: Stream[Message], kind: type[Message]) -> Message 
 
 
 async def wait_for_end(tether: ByteStream) -> None:
-    """Return when a stream that carries no messages has ended, or has carried one."""
+    """Return when a tether, a stream that carries no messages (network_transport.py), has ended or carried one."""
     with suppress(*STREAM_ERRORS):
         await tether.read()
 

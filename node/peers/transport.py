@@ -53,10 +53,7 @@ class SnapshotRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
-    """The address of a peer without a connection, and the latest error.
-
-    The error is empty if it is the peer that has to connect.
-    """
+    """The address of a peer without a connection, and the latest error, which is empty if the peer has to connect."""
 
     address: str
     error: str
@@ -105,15 +102,11 @@ class SessionHandler(Protocol[FrameKind]):
 
 
 class RaftHandler(SessionHandler[RaftFrame], Protocol):
-    """Receives Raft frames and heartbeats."""
-
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """Heartbeats are independent of sessions. They may be lost, repeated, or arrive out of order."""
 
 
 class SnapshotServer(Protocol):
-    """Sends snapshots to peers."""
-
     def serve_snapshot(self, peer_id: str, request: SnapshotRequest) -> Chunks:
         """The requested chunks, each created when it is needed. The last one has `is_last` set.
 
@@ -157,7 +150,4 @@ class Transport(Protocol):
         """The peers that lack a connection, by node id."""
 
     async def stop(self) -> None:
-        """End all sessions, and all snapshots that are being sent.
-
-        Snapshots being received are closed by their callers.
-        """
+        """End all sessions, and all snapshots being sent. Those being received are closed by their callers."""

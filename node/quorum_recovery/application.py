@@ -193,6 +193,7 @@ def find_unfinished_plan(nodes: Sequence[StoppedNode]) -> RecoveryPlan | None:
 
 
 def _is_unfinished(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> bool:
+    """Whether some engine has the plan's cluster id, but not yet every identity file, which is written last."""
     done = [node.identity.cluster_id == plan.cluster_id for node in nodes]
     started = [node.topology.cluster_id == plan.cluster_id for node in nodes]
     return any(started) and not all(done)

@@ -1,7 +1,8 @@
 """Gives all groups of a recovered cluster the last mode that any survivor knows, so that a standby stays one.
 
 The *mode* says whether a cluster is writable, frozen or a standby, and its `step` orders the changes. A group may have
-missed a change, or restart empty. See docs/internals/backup.md.
+missed a change, or restart empty. A mode's `position` is kept by the system group, and its short form,
+`brief_position`, by every partition. See docs/internals/backup.md.
 """
 
 from collections.abc import Iterator, Sequence
@@ -53,12 +54,12 @@ def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None
     """The mode for all groups; None if it never changed. Any replica can tell, as it logs only committed modes."""
 
     def recency(mode: ModeReport) -> tuple[bool, int]:
-        return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step
+        return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step  # modes of this cluster rank higher
 
     def newest_in(some: Sequence[GroupPlan]) -> ModeReport:
         return max((each.mode for group in some for each in group.replicas.values()), key=recency, default=ModeReport())
 
-    of_system, of_partitions = newest_in(groups[:1]), newest_in(groups[1:])
+    of_system, of_partitions = newest_in(groups[:1]), newest_in(groups[1:])  # the system group is first
     newest = max(of_system, of_partitions, key=recency)
     if not newest.step:
         return None

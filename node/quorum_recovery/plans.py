@@ -64,7 +64,6 @@ class GroupPlan:
     replicas: Mapping[str, ReplicaReport] = field(default_factory=dict)
 
     def task_for(self, node_id: str) -> ReplicaTask:
-        """What to do on a surviving node."""
         replica = self.replicas.get(node_id)
         if self.verdict is GroupVerdict.LOST:
             return ReplicaTask.MARK_LOST if replica is not None or node_id in self.targets else ReplicaTask.NOTHING
@@ -78,7 +77,6 @@ class GroupPlan:
 
     @property
     def name(self) -> str:
-        """The name of the group in messages."""
         return "system group" if self.group == SYSTEM_GROUP else f"partition {partition_of_group(self.group)}"
 
 
@@ -107,7 +105,6 @@ class RecoveryPlan:
         return self.topology.cluster_id
 
     def node_name(self, node_id: str) -> str:
-        """The name of a node in messages."""
         node = self.topology.node(node_id)
         return node.name if node else node_id
 

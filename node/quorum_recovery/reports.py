@@ -91,10 +91,7 @@ class ReplicaReport:
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """A surviving node, the latest topology that it knows, and its replicas, ordered by group.
-
-    `data_loss` is the same as that of its replicas.
-    """
+    """A surviving node, the latest topology that it knows, and its replicas by group, which repeat its `data_loss`."""
 
     KIND: ClassVar[str] = "recovery report"
 
@@ -112,6 +109,6 @@ class NodeReport:
     @property
     def fingerprint(self) -> str:
         """A checksum that changes whenever the node has run or was recovered. Earlier releases compute the same."""
-        of_replicas = {"transactions": True, "mode": True, "configuration": {"outgoing"}}
+        of_replicas = {"transactions": True, "mode": True, "configuration": {"outgoing"}}  # earlier releases lack these
         later_fields: dict[str, Any] = {"has_modes": True, "replicas": {"__all__": of_replicas}}
         return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json", exclude=later_fields))

@@ -23,7 +23,6 @@ UNSAFE_WARNING = (
 
 
 def explain_verdict(plan: RecoveryPlan, group: GroupPlan) -> str:
-    """What may be lost in a group, and why."""
     match group.verdict:
         case GroupVerdict.INTACT:
             return "nothing is lost: a majority of the voters survives"

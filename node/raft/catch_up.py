@@ -1,7 +1,9 @@
 """Flow control for the entries that all groups of a node read from storage for one peer.
 
 A node that returns is behind in all its groups at once. With only a limit for each group, their messages overflow the
-queue of the session, which ends it before any arrives. See docs/internals/consensus.md, "Log compaction".
+queue of the session, which ends it before any arrives. So the groups share one *window* for each peer, and wait in a
+*line* for room in it. While writers are delayed, a member is also *paced*: it gets entries only `PACED_SPEED` times as
+fast as its log grows. See docs/internals/consensus.md, "Log compaction".
 """
 
 from itertools import islice

@@ -29,6 +29,7 @@ class VoterChange(NamedTuple):
 
 
 def promote_first(_group: int, learners: Sequence[str], _now: float) -> VoterChange | None:
+    """The default `ReplicaConfig.plan_promotion`: one learner at a time, wherever it is."""
     return VoterChange(promoted=(learners[0],))
 
 
@@ -70,7 +71,6 @@ class Configuration:
 
     @cached_property
     def quorum(self) -> int:
-        """The number of voters that are a majority."""
         assert not self.outgoing, "no number of voters is a quorum of a joint configuration"
         return len(self.voters) // 2 + 1
 
@@ -86,7 +86,6 @@ class Configuration:
 
     @cached_property
     def replica_ids(self) -> dict[str, int]:
-        """The replica id of each member, by node."""
         return {node_id: each.replica_id for node_id, each in self.members.items()}
 
     @cached_property
@@ -137,9 +136,8 @@ class Configuration:
         return Configuration(self.voters, (*self.learners, ReplicaDescriptor(node_id, replica_id)))
 
     def without(self, node_id: str) -> "Configuration":
-        """Removes the member on this node."""
         voters, learners = (
-            tuple(each for each in some if each.node_id != node_id) for some in (self.voters, self.learners)
+            tuple(each for each in members if each.node_id != node_id) for members in (self.voters, self.learners)
         )
         return Configuration(voters, learners)
 

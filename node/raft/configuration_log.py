@@ -37,7 +37,6 @@ class ConfigurationLog:
         return replica_id > index or applied.replica_ids.get(node_id) == replica_id or not applied.voters
 
     def append(self, index: int, configuration: Configuration) -> None:
-        """Adds the configuration of a new log entry."""
         self._entries.append((index, configuration))
         self.newest_index, self.newest = index, configuration
 

@@ -43,7 +43,7 @@ class EntrySizes:
     def _merge(self) -> None:
         indexes, offsets = self._indexes, self._offsets
         entries_max, bytes_max = (indexes[-1] - indexes[0]) // MERGED_SHARE, self.total // MERGED_SHARE
-        end, kept = len(indexes) - EXACT_SPANS, 0
+        end, kept = len(indexes) - EXACT_SPANS, 0  # boundaries before `end` may go; `kept` is the last that stays
         for position in range(1, end):
             if indexes[position + 1] - indexes[kept] > entries_max or offsets[position + 1] - offsets[kept] > bytes_max:
                 kept += 1

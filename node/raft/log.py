@@ -49,9 +49,14 @@ EntryReader: TypeAlias = Callable[[int, int, int], Sequence[Entry]]
 
 
 class Log:
-    """The entries after `first_index`, up to `last_index`. Earlier entries are compacted.
+    """The entries after `first_index`, up to `last_index`. So the first entry is at `first_index + 1`.
 
-    The entry at `first_index` stays in storage for its term, which a message with the next entry contains (figure 2).
+        compacted.start   first_index      durable_index      written_index       last_index
+        | yet to delete   |      synced    |    only written  |   only in memory  |
+
+    Of the entry at `first_index` only the term is needed, for a message with the next entry (figure 2). Compaction
+    leaves that entry in storage, where a start reads its term. In a new log, or one that a snapshot has replaced,
+    storage lacks it. The *tail*, the newest entries, is in memory whether or not it is stored.
     """
 
     def __init__(
@@ -69,7 +74,8 @@ class Log:
 
         `terms`: (index, term) of the first entry of each term; the first index is `first_index`. `tail`: the entries up
         to `last_index` that must be in memory, without gaps. `sizes`: of all entries from `first_index` on; without it
-        storage has none. `stored_from`: the lowest index in storage, which may be before the log.
+        storage has none. `stored_from`: the lowest index in storage, which may be before the log (unrelated to the
+        method of that name).
         """
         self._term_starts = [index for index, _ in terms]
         self._terms = [term for _, term in terms]
@@ -91,7 +97,7 @@ class Log:
         self.compacted_bytes: int | None = None if self.compacted else 0
         """Their size, if it is known exactly."""
         self.summarized_index = summarized_index
-        """A start reads the stored entries from here on."""
+        """Where the stored summary ends (replication/log_summary.py). A start reads the entries from here on."""
         self.appended_bytes = 0
         """The bytes of all entries appended since this process opened the log."""
         self._truncated = range(0)
@@ -162,10 +168,7 @@ class Log:
     # Storage
 
     def take_unwritten(self) -> tuple[Sequence[Entry], range]:
-        """The entries that storage lacks, and the indexes of those that it must delete first.
-
-        The caller must store them now.
-        """
+        """The entries that storage lacks, and the indexes that it must delete first. The caller must store them now."""
         unwritten = self.last_index - self.written_index
         entries = self._tail[-unwritten:] if unwritten else ()
         truncated, self._truncated = self._truncated, range(0)
@@ -207,6 +210,7 @@ class Log:
         return self._tail[index - self._tail_start] if self._tail_start <= index <= self.last_index else None
 
     def is_evicted(self, index: int) -> bool:
+        """Whether the entry is before the tail, so that it would have to be read from storage."""
         return index < self._tail_start
 
     def _between(self, first: int, last: int, bytes_max: int) -> Sequence[Entry]:
@@ -216,19 +220,16 @@ class Log:
         return self._read_entries(first, min(last, start - 1, first + ENTRIES_IN_MEMORY_MAX - 1), bytes_max)
 
     def evict(self, applied_index: int, bytes_max: int = BYTES_IN_MEMORY_MAX) -> None:
-        """Removes applied entries from memory if they exceed a limit. They stay in storage.
-
-        Keeps half of the limit, so that this happens rarely.
-        """
+        """Drops applied entries from memory, but not from storage, beyond a limit. Keeps half, so that this is rare."""
         if len(self._tail) <= ENTRIES_IN_MEMORY_MAX and self._tail_bytes <= bytes_max:
             return
-        applied = applied_index + 1 - self._tail_start
-        count = max(0, len(self._tail) - ENTRIES_IN_MEMORY_MAX // 2)
-        size = sum(len(entry.encoded) for entry in self._tail[count:applied])
+        applied_count = applied_index + 1 - self._tail_start
+        count = max(0, len(self._tail) - ENTRIES_IN_MEMORY_MAX // 2)  # how many to drop
+        size = sum(len(entry.encoded) for entry in self._tail[count:applied_count])
         while size > bytes_max // 2:
             size -= len(self._tail[count].encoded)
             count += 1
-        self._evict(min(count, applied))
+        self._evict(min(count, applied_count))
 
     def _evict(self, count: int) -> None:
         if count > 0:
@@ -287,7 +288,7 @@ class Log:
 
 
 def sizes_after(index: int) -> EntrySizes:
-    """The sizes of an empty log. Storage lacks the entry at its `first_index`."""
+    """The sizes of an empty log whose `first_index` is `index`. No entry is stored there, so it counts as 0 bytes."""
     sizes = EntrySizes(index)
     sizes.add(0)
     return sizes

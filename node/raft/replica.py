@@ -3,6 +3,9 @@
 The rules are those of Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014; comments cite its
 sections). Store liveness, leases and restarts are described in docs/internals/consensus.md.
 
+*Support* (support.py) is a node's promise not to help to replace another one's leaders. The *rows* are the state
+machine's data, and a replica is *healthy* if they can be used.
+
 Each method that handles an event returns a `Ready`: what the caller must carry out now, or None if there is nothing. A
 group commit of the caller calls `write`, stores the `Writes`, syncs, and calls `persisted`. Messages that depend on the
 sync are in the `Ready` of `persisted`, so they can't be sent earlier.
@@ -289,10 +292,7 @@ class Replica(Generic[Pending]):
     def propose_configuration(
         self, configuration: Configuration, expected_index: int, now: float
     ) -> Ready[Pending] | None:
-        """Appends a new configuration. None if that is not allowed now.
-
-        `expected_index`: the index of the configuration for which the change was planned.
-        """
+        """Appends a configuration that was planned for the one at `expected_index`. None if that is not allowed now."""
         return self._take_ready() if self._append_configuration(configuration, expected_index, now) else None
 
     def read_index(self, pending: Pending, now: float) -> Ready[Pending] | None:
@@ -310,10 +310,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def transfer_leadership(self, target: str, now: float) -> Ready[Pending] | None:
-        """Transfers the leadership to another voter, once that has the whole log (section 3.10).
-
-        New commands wait meanwhile.
-        """
+        """Transfers the leadership to a voter once it has the whole log (section 3.10). New commands wait meanwhile."""
         state = self.leader_state
         assert state is not None, "only a leader can transfer its leadership"
         assert target in self.configuration.voting_nodes
@@ -394,7 +391,7 @@ class Replica(Generic[Pending]):
         for progress in state.progress.values():
             if progress.match > self.commit_index:
                 return True
-        return self.configurations.newest.halves[0].quorum == 1
+        return self.configurations.newest.halves[0].quorum == 1  # a sole voter needs no other copy
 
     def take_committed(self) -> list[CommittedEntry[Pending]]:
         """The next committed entries, to be applied in this order.
@@ -1000,10 +997,7 @@ class Replica(Generic[Pending]):
     # Leases (section 6.4.1; docs/internals/consensus.md proves that they are safe)
 
     def has_lease(self, now: float) -> bool:
-        """Whether this replica leads, and no other leader can be elected before `now`.
-
-        A lease that was computed once remains valid until it expires.
-        """
+        """Whether this replica leads, and no other can be elected before `now`. A computed lease holds to its end."""
         state = self.leader_state
         return state is not None and (now < state.lease_cached_until or now < self._lease_until(state))
 
@@ -1159,7 +1153,7 @@ class Replica(Generic[Pending]):
     def _replicate(self, state: LeaderState[Pending], now: float) -> None:
         """Sends each member the entries that it lacks, within flow control. Members share equal messages."""
         last = self.log.last_index
-        shared: dict[tuple[int, int], tuple[RaftMessage, int, int]] = {}
+        shared: dict[tuple[int, int], tuple[RaftMessage, int, int]] = {}  # by next index and replica id
         for node, progress in state.progress.items():
             while progress.next <= last and progress.may_send() and not self._lacks_entries_for(progress):
                 if progress.next <= self.applied_index and self.log.is_evicted(progress.next):
@@ -1486,10 +1480,7 @@ class Replica(Generic[Pending]):
         return self.is_leader and self.configuration.has_quorum(can_store)
 
     def _handle_gone(self, node: str, message: RaftMessage, now: float) -> None:
-        """Replaces a member whose node reports that its log or vote is lost.
-
-        Only a leader can act on this; the node informs each leader.
-        """
+        """Replaces a member that has lost its log or vote. Only a leader can, so its node tells each leader."""
         state, progress = self.leader_state, self._progress_of(node)
         if state is not None and progress is not None and progress.replica_id == message.source_replica:
             progress.is_lost = True
@@ -1644,7 +1635,7 @@ class Replica(Generic[Pending]):
         message.kind = kind
         message.group = self.group
         message.term = self.term
-        if self.replica_id or target_replica:
+        if self.replica_id or target_replica:  # both are 0 for a group's first replicas, and 0 is the default
             message.source_replica, message.target_replica = self.replica_id, target_replica
         return message
 

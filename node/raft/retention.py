@@ -1,4 +1,4 @@
-"""Decides how much of a long log a replica keeps for the members that are behind.
+"""Decides how much of a long log (one beyond its `LogBounds`) a replica keeps for the members that are behind.
 
 See docs/internals/consensus.md. replication/long_logs.py says how much disk space there is for it.
 """
@@ -41,7 +41,11 @@ class Retention:
         replicated_index: int,
         now: float,
     ) -> int:
-        """The index up to which the log should be compacted. `members` is None at a follower."""
+        """The index up to which the log should be compacted. `members` is None at a follower.
+
+        Each *need* is an index after which the entries are wanted, and the lowest wins, as far as the room allows. A
+        member that is gaining ground (`Gain`) keeps all that it lacks, any other only what fits into `for_absence`.
+        """
         worthwhile = log.first_index_within(room.for_absence)
         self._slowest.observe(log.last_index - replicated_index, now)
         for_unknown = replicated_index if now < self._slowest.until else worthwhile

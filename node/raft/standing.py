@@ -45,7 +45,7 @@ class LagClock:
     def observe(self, match: int, commit_index: int, now: float) -> None:
         if match >= commit_index:
             self.behind_since = self._sampled_at = inf
-        elif match >= self._sampled_index:
+        elif match >= self._sampled_index:  # it has reached the last sample, so it was current as of then
             self.behind_since = min(self._sampled_at, now)
             self._sampled_index, self._sampled_at = commit_index, now
         if now - self.behind_since < LAG_S_MAX:

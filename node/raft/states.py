@@ -150,7 +150,8 @@ class CommittedEntry(msgspec.Struct, Generic[Pending], frozen=True):
 class LogClock:
     """Log time: that of the last entry, plus the time for which the group is known to have had a leader since.
 
-    From one entry of a log to the next it never decreases, and never advances by more than the time that has passed.
+    From one entry of a log to the next it never decreases, and never advances by more than the time that has passed. It
+    runs between `start` and `stop`, while this replica leads.
     """
 
     def __init__(self, newest_ms: int) -> None:
@@ -172,11 +173,9 @@ class LogClock:
             self._newest_ms = log_time_ms
 
     def start(self, now: float) -> None:
-        """Called when this replica becomes the leader."""
         self._leader_since = now
 
     def stop(self, now: float) -> None:
-        """Called when this replica steps down."""
         self._newest_ms = self.at(now)
         self._leader_since = None
 
@@ -207,7 +206,7 @@ class StalenessBound:
         if len(self.pending) == PENDING_BOUNDS_MAX:
             self.as_of(applied_index)  # without readers, bounds that were applied long ago would fill the list
         if len(self.pending) == PENDING_BOUNDS_MAX:
-            self.pending.pop()
+            self.pending.pop()  # replace the newest, because the older ones will be applied first
         self.pending.append((commit, moment))
 
     def as_of(self, applied_index: int) -> float | None:

@@ -48,7 +48,7 @@ RESPONSE_S_MAX = 30.0
 """Disks may have become fast since their last syncs, and only another attempt shows that."""
 
 SENT_HEARTBEATS_MAX = 64
-EPOCH_BITS = 32
+EPOCH_BITS = 32  # the generation is above these bits, so that epochs keep rising across restarts
 
 ASSUMED_BYTES_PER_S = 800_000
 """An offer up to this rate needs no link test: the required minimum of 10 Mbit/s carries it with room to spare."""
@@ -88,7 +88,7 @@ class SupportFor:
     """The peer's process that is supported."""
     last_received: int = 0
     """Number of the newest heartbeat of this process."""
-    last_received_in_session: int = 0
+    last_received_in_session: int = 0  # the same, but 0 again whenever a Raft session begins or ends
     until: float = -inf
     withdrawn: dict[int, float] = field(default_factory=dict)
     """Earlier epochs whose support is still valid, and until when."""
@@ -171,7 +171,11 @@ class Patience:
 
 
 class Support:
-    """The support that a node gives to its peers and gets from them. All times are of this node's clock."""
+    """The support that a node gives to its peers and gets from them. All times are of this node's clock.
+
+    It also holds what else heartbeats report, about disks, links and backlogs. Other modules set this node's own
+    fields, such as `is_disk_full`, and `receive_heartbeat` keeps the matching sets of peers, such as `full_disks`.
+    """
 
     def __init__(self, generation: int, timeout_factor: float = 1.0) -> None:
         assert timeout_factor >= 1, "leaders rely on support for SUPPORT_S"
@@ -298,6 +302,7 @@ class Support:
                 return inf
             return self.usual_syncs_s.get(voter, self.usual_sync_s)
 
+        # Negated, because `quorum_value` finds the largest value, and the shortest time is wanted.
         slowest_s = -configuration.quorum_value(lambda voter: -sync_s(voter)) if configuration.voters else inf
         if slowest_s == inf:
             return 0.0
@@ -320,7 +325,6 @@ class Support:
         given.last_received_in_session = 0
 
     def epoch_for(self, peer: str) -> int:
-        """The epoch of this node's support for the peer."""
         return (self._support_for.get(peer) or self._support_for_peer(peer)).epoch
 
     def support_for_until(self, peer: str, epoch: int) -> float:

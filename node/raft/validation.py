@@ -38,7 +38,7 @@ def check_numbers(message: RaftMessage) -> None:
     acknowledgement.
     """
     kind, term, log_term = message.kind, message.term, message.log_term
-    if (term | message.index) >= NUMBER_MAX:
+    if (term | message.index) >= NUMBER_MAX:  # one comparison tests both, because the limit is a power of 2
         raise InvalidMessage(f"term {term} or index {message.index} is not below 2^62")
     if log_term > term and term:
         raise InvalidMessage(f"the log has term {log_term}, which is later than that of the message, {term}")

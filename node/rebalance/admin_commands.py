@@ -82,7 +82,7 @@ class AdminCommands:
                 reply = await leader.send(forwarded)
             except InvalidRequest:
                 if request.operations[0].raise_feature_level:  # release 8549a2d does not know it, and can't say why
-                    await self._cluster_upgrade.next_level()
+                    await self._cluster_upgrade.next_level()  # raises an error that names the nodes with an old release
                 raise
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
@@ -107,7 +107,7 @@ class AdminCommands:
     ) -> cluster_pb2.ChangeResponse:
         topology_changes = self._topology_changes
         with errors_for_clients():
-            # Before any node is pinned to a feature level, which can't be undone.
+            # Check the author's permission before any node is pinned to a feature level, which can't be undone.
             current, _ = await topology_changes.dry_run(partial(allowed_for, author))
             placements = await self._placement_collector.collect_with_sizes(current)
             if request.dry_run and placements.space.unmeasured:
@@ -134,10 +134,7 @@ class AdminCommands:
         placements: CollectedPlacements,
         topology: Topology,
     ) -> Topology:
-        """The topology after all operations, as one epoch.
-
-        Raises AccessDenied, ChangeRefused, InvalidRequest and InvalidTopology.
-        """
+        """Apply all operations as one epoch. Raises AccessDenied, ChangeRefused, InvalidRequest or InvalidTopology."""
         after = allowed_for(author, topology)
         for operation in request.operations:
             after = self._apply_operation(operation, after, is_dry_run=request.dry_run)

@@ -1,7 +1,7 @@
 """Raises the feature level of the cluster: asks all nodes, pins all of them, and then commits the level.
 
-In this order a refusal changes nothing, and no node can run a release that lacks a committed level. See
-docs/internals/cluster.md, "Feature levels".
+In this order a refusal changes nothing, and no node can run a release that lacks a committed level, because a *pinned*
+data directory is refused by such a release. See docs/internals/cluster.md, "Feature levels".
 """
 
 from collections.abc import Callable, Collection, Sequence

@@ -46,7 +46,6 @@ class Decommission:
 
     @property
     def is_member(self) -> bool:
-        """Whether this node belongs to a cluster."""
         return self._store.current is not None
 
     async def decommission_self(self) -> None:

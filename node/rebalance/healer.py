@@ -61,7 +61,6 @@ class Healer:
         return encode_healing(self._waits) if self._topology_changes.is_leader else None
 
     async def run(self) -> None:
-        """Run rounds until cancelled."""
         while True:
             await self._clock.sleep(aligned_pause_s(self._clock.now(), LOOK_INTERVAL_S))
             topology = self._topology_changes.topology
@@ -79,6 +78,7 @@ class Healer:
                 return True
             if node.state in ELIGIBLE_STATES and is_silent and topology.healing.after_s:
                 return True
+        # A node that was once vacated has run for so long that this can be forgotten.
         return any(alive_ms >= FORGET_S * 1000 for alive_ms in own.alive_ms.values())
 
     async def _run_round(self, topology: Topology) -> None:
@@ -123,7 +123,7 @@ class Healer:
         except NOT_COMMITTED as error:
             self._log("healing_not_committed", reason=str(error))
             return
-        if committed is based_on:
+        if committed is based_on:  # the epoch had changed, so nothing was committed
             return
         self.nodes_vacated += len(decision.vacated)
         self.nodes_reinstated += len(decision.reinstated)

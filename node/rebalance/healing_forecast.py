@@ -45,7 +45,6 @@ class HealingForecast:
         """Whose replicas would not fit, and where. Empty if all would, or if this node makes no forecasts."""
 
     async def run(self) -> None:
-        """Run until cancelled."""
         worked_s = 0.0
         while True:
             await self._clock.sleep(max(INTERVAL_S, worked_s * PAUSE_FACTOR))
@@ -76,7 +75,7 @@ class HealingForecast:
         rooms = placements.space.rooms
         if not all(node.id in rooms and rooms[node.id].engine for node in nodes):
             return False  # the healer reports on dead nodes, and heals nothing while some run version 0.4.0
-        if len({rooms[node.id].engine for node in nodes}) > 1:
+        if len({rooms[node.id].engine for node in nodes}) > 1:  # the sizes of different engines can't be compared
             return True
         largest_bytes = max(bytes_by_host(placements).values())
         return any(rooms[node.id].room_bytes <= GROWTH_FACTOR * largest_bytes for node in nodes)

@@ -146,7 +146,7 @@ class Evidence:
 
     def _agreed_s(self, milliseconds: Mapping[str, int]) -> float:
         longest_first = sorted((milliseconds.get(each.id, 0) for each in self.present), reverse=True)
-        return longest_first[len(longest_first) // 2] / 1000 if longest_first else 0.0
+        return longest_first[len(longest_first) // 2] / 1000 if longest_first else 0.0  # what a majority reaches
 
 
 def decide(evidence: Evidence) -> Decision:
@@ -181,6 +181,7 @@ def count_stranded(about_dead: Decision) -> int:
 
 
 def decide_about_dead(evidence: Evidence) -> Decision:
+    """Vacate the silent nodes of at most one host, longest silent first, and say why each other host waits."""
     topology, after_s = evidence.topology, evidence.topology.healing.after_s
     waits, dead = split_off_excused(topology, [node for node in evidence.silent if node.state in ELIGIBLE_STATES])
     hosts: dict[tuple[str, str], list[NodeRecord]] = {}
@@ -366,7 +367,7 @@ def return_s(heal_after_s: int, times_vacated: int) -> int:
     ([60, 240, 960, 86400, 86400], 20, 60)
     """
     first_s = min(RETURN_S, heal_after_s or RETURN_S)
-    repeats = min(times_vacated - 1, RETURN_S_MAX.bit_length())
+    repeats = min(times_vacated - 1, RETURN_S_MAX.bit_length())  # more would only make the power huge
     return min(RETURN_S_MAX, first_s * int(RETURN_FACTOR**repeats))
 
 

@@ -47,7 +47,6 @@ class LinkTrial:
         self._retry_at = -inf
 
     async def run(self) -> None:
-        """Run until cancelled."""
         clock, offers = self._context.clock, self._offers
         while True:
             self._transfers.traffic.sample(self._replicas.values(), self._read_bytes, clock.now())

@@ -20,8 +20,8 @@ def check_majorities(before: Topology, after: Topology, placements: CollectedPla
     """
     remaining = {node.id for node in after.nodes if node.state is not NodeState.REMOVED}
     removing = {node.id for node in before.nodes if node.state is not NodeState.REMOVED} - remaining
-    holders = dict(before.moving)
-    destroyed, unknown = [], []
+    holders = dict(before.moving)  # by moving group, the nodes that had its voters
+    destroyed, unknown = [], []  # the groups that would lose their majority, and those that might
     for group in before.groups:
         if group in placements.unsettled:
             placement = placements.unsettled[group]

@@ -24,10 +24,7 @@ def describe_moves(collected: CollectedPlacements, copies: Copies) -> list[clust
 
 
 def voters_of_moving_groups(collected: CollectedPlacements) -> dict[int, Sequence[str]]:
-    """The nodes with a voter of each group that is not at its targets.
-
-    Taken from the group's leader or, if it did not answer, from `Topology.moving`.
-    """
+    """The voters of each group that is not at its targets: from its leader if it answered, else `Topology.moving`."""
     known = {group: voters for group, voters in collected.topology.moving if group not in collected.settled_groups}
     return {**known, **{group: placement.voters for group, placement in collected.unsettled.items()}}
 
@@ -53,7 +50,7 @@ def missing_space(collected: CollectedPlacements) -> dict[str, int]:
     blocked = [(group, node) for group, nodes in blocked_moves(collected).items() for node in nodes]
     of_host: dict[Host, int] = {}
     for group, node in blocked:
-        of_host[host_in(collected.topology, node)] = room.missing_bytes(group, node)
+        of_host[host_in(collected.topology, node)] = room.missing_bytes(group, node)  # the last includes earlier claims
         room.claim(group, node)
     return {node: of_host[host_in(collected.topology, node)] for _, node in blocked}
 

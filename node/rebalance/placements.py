@@ -26,8 +26,6 @@ from .steps import Placement
 
 
 class PlacementService:
-    """Answers requests about the groups of this node."""
-
     def __init__(
         self,
         *,
@@ -64,7 +62,7 @@ class PlacementService:
         sizes = self._replica_set.sizes
         # A share depends on the other replicas too. A move just retries, but plans and healing would report a shortage.
         lacks_samples = request.with_all_sizes and not sizes.are_all_known()
-        for group in groups if request.with_all_sizes else groups[len(settled) :]:
+        for group in groups if request.with_all_sizes else groups[len(settled) :]:  # or only the unsettled ones
             reply.disk_bytes[group] = sizes.disk_bytes(group)
             reply.file_shares[group].CopyFrom(sizes.file_share(group))
             if lacks_samples or not sizes.is_known(group):

@@ -2,8 +2,7 @@
 
 In each round the rebalancer asks all nodes for the members of the groups that they lead, decides on the next steps
 (steps.py), sends these to the leaders, and commits which groups and nodes are settled. It keeps nothing about moves
-between rounds, so the next leader of the system group continues where this one stopped. See
-docs/internals/cluster.md.
+between rounds, so the next leader of the system group continues where this one stopped. See docs/internals/cluster.md.
 """
 
 import asyncio
@@ -163,7 +162,6 @@ class Rebalancer:
         self._has_changed.set()
 
     async def run(self) -> None:
-        """Run rounds until cancelled."""
         while True:
             self._has_changed.clear()
             is_busy = await self._run_round()

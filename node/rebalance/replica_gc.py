@@ -25,8 +25,6 @@ REQUEST_S_MAX = 1.0
 
 
 class ReplicaGarbageCollector:
-    """Checks all replicas of this node periodically."""
-
     def __init__(
         self, *, node_id: str, replica_set: ReplicaSet, topology_store: TopologyStore, router: Router, clock: Clock
     ) -> None:
@@ -39,7 +37,6 @@ class ReplicaGarbageCollector:
         """By group, the number of consecutive checks in which its replica looked orphaned."""
 
     async def run(self) -> None:
-        """Run checks until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             suspects = filter(self._may_be_orphaned, list(self._replica_set.replicas))

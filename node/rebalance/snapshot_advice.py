@@ -95,7 +95,6 @@ class SnapshotAdvisor:
         """The time of the last test and the rate that it has proven, by peer."""
 
     async def run(self) -> None:
-        """Run until cancelled."""
         before: Mapping[str, Mapping[int, Lag]] = {}
         began_at = self._clock.now()
         while True:

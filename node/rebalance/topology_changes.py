@@ -112,7 +112,7 @@ class TopologyChanges:
         After LeadershipLost and TimeoutError the outcome is unknown; the caller can repeat the call safely.
         """
         async with self._commit_lock:
-            while True:
+            while True:  # again whenever another change was committed first
                 before = await self._newest_topology()
                 after = await self._run_in_thread(lambda: change(before))  # noqa: B023 - awaited in the same iteration
                 if after is before:

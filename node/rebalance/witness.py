@@ -85,7 +85,6 @@ class Witness:
         self._spells: Mapping[str, Spell] = {}
 
     async def run(self) -> None:
-        """Look until cancelled."""
         while True:
             looked_at = self._clock.now()
             await self._clock.sleep(aligned_pause_s(looked_at, LOOK_INTERVAL_S))

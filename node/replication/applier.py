@@ -161,7 +161,7 @@ class Applier:
         self._late_groups.discard(group)
         entries = self.backlog.pop(group)
         by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
-        return [slice_ for _, some in by_machine for slice_ in self._cut_into_slices(some)]
+        return [slice_ for _, own_entries in by_machine for slice_ in self._cut_into_slices(own_entries)]
 
     def _take_late(self) -> list[EntryToApply]:
         """Take the backlog of the late groups, which share one turn because nothing suggests heavy entries.
@@ -220,7 +220,7 @@ class Applier:
                 failures.setdefault(group, None)
             if group in failures:
                 continue
-            is_late = applied and self._slice.spend(0)
+            is_late = applied and self._slice.spend(0)  # out of time, after at least one entry
             if is_late and group not in backlog and group != applied[-1].group:
                 self._late_groups.add(group)
             if is_late or group in backlog or staged.bytes_read + staged.cost.work >= work_max:
@@ -234,7 +234,7 @@ class Applier:
                     self._notify_observers(group, staged)
                 if staged.changed_by:
                     note_changes(committed.pending, staged.changed_by)
-                if outcomes is None:
+                if outcomes is None:  # it has paused within the entry
                     self._put_back(each)
                 else:
                     applied.append(AppliedEntry(group, committed, outcomes))
@@ -306,7 +306,6 @@ def note_changes(pending: Sequence[PendingCommand], changed_by: Iterable[tuple[i
 
 
 def discard_staged(batch: WriteBatch, group: int) -> None:
-    """Remove everything that was staged for a group."""
     for key in [key for key in batch.changes if keyspace.belongs_to_group(key, group)]:
         del batch.changes[key]
 

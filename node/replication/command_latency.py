@@ -44,15 +44,13 @@ class CommandLatency:
         self.last_command_at = -inf
 
     def observe(self, seconds: float, now: float) -> None:
-        """Count a command that has its outcome."""
         if now >= self._window_ends_at:
             self._rotate(now)
         self.last_command_at = now
-        bucket = int(STEPS_PER_OCTAVE * log2(1 + seconds * MICROS_PER_S))
+        bucket = int(STEPS_PER_OCTAVE * log2(1 + seconds * MICROS_PER_S))  # an octave doubles the latency
         self._current[bucket if bucket < BUCKETS else -1] += 1
 
     def observe_background_work(self, now: float) -> None:
-        """Note that a background job has taken a step."""
         if now >= self._window_ends_at:
             self._rotate(now)
         self._last_work_at = now
@@ -87,7 +85,7 @@ class CommandLatency:
         if self.is_baseline(self._window_ends_at - WINDOW_S) and any(ended):
             self._update_baseline(p99_of(map(sum, zip(*self._recent, strict=True))))
         missed = int((now - self._window_ends_at) / WINDOW_S)
-        self._recent.extend([self._current] * min(missed, WINDOWS))
+        self._recent.extend([self._current] * min(missed, WINDOWS))  # empty windows, which share one list
         if missed:
             self._current = [0] * BUCKETS
         self._window_ends_at += (missed + 1) * WINDOW_S

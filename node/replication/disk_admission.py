@@ -1,7 +1,9 @@
 """Decides which commands a leader appends while a disk that must store them is full.
 
 A command that stores no record still needs space: it is logged, and its outcome is kept for five minutes. Without a
-bound, requests that only read or delete would use up the reserve and stop the node. See docs/internals/consensus.md.
+bound, requests that only read or delete would use up the reserve and stop the node. So while a disk is full, a command
+that adds data is refused, and the nodes' own upkeep or a command that frees what it stores passes. The others share a
+budget that follows from the free space. See docs/internals/consensus.md.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -88,7 +90,7 @@ class DiskAdmission:
             return
         own = set() if support.is_disk_full else {replica.node_id}
         with_space = (alive - support.full_disks) | own
-        is_moving = replica.configuration.has_quorum(lambda node: node in with_space)
+        is_moving = replica.configuration.has_quorum(lambda node: node in with_space)  # so a retry may succeed
         if support.is_disk_full:
             is_moving = is_moving and self._transfers.has_accepting_voter(replica, now)
         cause = "the leader's disk is full" if support.is_disk_full else "too many replicas are on full disks"
@@ -183,9 +185,9 @@ def chosen_branch(transaction: Sequence[Operation], read: Callable[[bytes], byte
 
 
 def is_accepted(operation: Operation, read: Callable[[bytes], bytes]) -> bool:
-    kind, key, rest = operation
+    kind, key, arguments = operation
     try:
-        to_plain_operation(kind, rest, read(key))
+        to_plain_operation(kind, arguments, read(key))
     except Refused:
         return False
     return True
@@ -195,13 +197,13 @@ def freed_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes])
     """The bytes that each deleted record frees. Stops after reading as much as a transaction may name (P12)."""
     deleted: set[bytes] = set()
     read_bytes = 0
-    for kind, key, rest in operations:
+    for kind, key, arguments in operations:
         if kind == REFUSE or key in deleted or not (row := read(key)):
             continue
         if (read_bytes := read_bytes + len(row)) > NAMED_BYTES_MAX:
             return
         try:
-            plain = to_plain_operation(kind, rest, row)
+            plain = to_plain_operation(kind, arguments, row)
         except (Refused, OtherBase):  # a filter may have been tested on the result of a pending command
             continue
         if plain is not None:

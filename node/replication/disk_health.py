@@ -57,7 +57,11 @@ JUDGE_INTERVAL_S = 1.0
 
 
 class DiskHealth:
-    """The state of this node's disk. Each tick calls `observe`, and then `judge`."""
+    """The state of this node's disk. Each tick calls `observe`, and then `judge`.
+
+    The verdict on its speed changes only after the syncs have *contradicted* it without a break: for `SLOW_FOR_S` to
+    become slow, for `_recovery_s` to recover, and in both cases for `SAMPLES` syncs.
+    """
 
     def __init__(self, support: Support, replicas: Callable[[], Collection[Replica[Any]]]) -> None:
         self.topology: Topology | None = None
@@ -138,7 +142,7 @@ class DiskHealth:
         if any(replica.needs_snapshot for replica in self._replicas()):
             self._needed_snapshot_at = now
         if self._is_slow:
-            is_contradicted = not self._is_far_slower(2 * self.usual_sync_s, now)
+            is_contradicted = not self._is_far_slower(2 * self.usual_sync_s, now)  # with a margin, against flapping
             needed_s = self._recovery_s
         else:
             is_excused = now - self._needed_snapshot_at < AFTER_COPY_S

@@ -19,7 +19,7 @@ WALL_CLOCK_KEY = CLOCKS_KEY + b".wall"
 LAG_KEY = WALL_CLOCK_KEY + b".lag"
 """The lag has a row of its own, so that release 0.6.0 can still read the row of the wall clock."""
 
-WALL_TIME_BYTES = 8
+WALL_TIME_BYTES = 8  # a row begins with its milliseconds, big-endian; in that of the wall clock, the readings follow
 CHECK_INTERVAL_S = 0.5
 DRIFT_MS_MAX = 50
 """The row is rewritten when it is wrong by more than this, for example because the wall clock has been set."""
@@ -71,7 +71,7 @@ class Downtime:
         counted_ms = stored_ms + max([0, *advances_ms])
         wall_ms = self._wall_clock_ms()
         gap_ms = wall_ms + lag_ms - counted_ms
-        if gap_ms < CORRECTION_SHARE_MIN * lag_ms:
+        if gap_ms < CORRECTION_SHARE_MIN * lag_ms:  # the clock was not corrected, so the lag still applies
             wall_ms += lag_ms
         self._origin_ms = max(wall_ms, counted_ms) - round(now * 1000)
         elapsed_ms = max(0, wall_ms - stored_ms)

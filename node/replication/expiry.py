@@ -95,7 +95,7 @@ class RecordExpiry:
         if not due:
             self.round_at = None
         elif (busy or self._credit < 1) and allowed >= KEYS_PER_EXTRA_ROUND_MIN:
-            self.round_at = now
+            self.round_at = now  # more records may be due: an extra round follows
         else:
             self.round_at = now + ROUND_INTERVAL_S
 
@@ -105,7 +105,7 @@ class RecordExpiry:
         due = []
         for group, machine in expiring(self._state_machines, led):
             replica, index = self._replicas[group], machine.expiry_index
-            self._credit += index.take_attached()
+            self._credit += index.take_attached()  # each TTL that was set pays for one removal
             is_due = includes_all or index.due_keys(self._engine, replica.log_time_ms(now), 1)
             if is_due and replica.has_applied_current_term:
                 due.append((group, machine))

@@ -244,6 +244,7 @@ class Groups:
         return machine.parts.locks if isinstance(machine, RecordStateMachine) else NO_LOCKS
 
     def _check_unlocked(self, group: int, keys: Sequence[bytes]) -> None:
+        """Raises ReadMustWait if a prepared part of a transaction is going to write one of the keys."""
         if (locks := self._locks(group)) and (parts := locks.writers(keys)):
             raise ReadMustWait(parts)
 

@@ -16,7 +16,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ..raft.replica import Replica
 from ..raft.support import Support
 
-_POSITION = Struct(">IQQQ").pack
+_POSITION = Struct(">IQQQ").pack  # group, term, last index, commit index
 
 
 class Heartbeats:
@@ -38,7 +38,6 @@ class Heartbeats:
         return members
 
     def make_heartbeat(self, peer: str, now: float, *, refuses_leadership: bool) -> Heartbeat:
-        """The next heartbeat for a peer."""
         heartbeat = self._support.make_heartbeat(peer, now)
         heartbeat.digest = digest_of(
             replica
@@ -67,7 +66,7 @@ class Heartbeats:
             return
         self._mismatches[peer] = 0
         sent_at = self._support.acknowledged_heartbeat_sent_at(peer, heartbeat)
-        if sent_at is not None:
+        if sent_at is not None:  # equal digests prove that the commit indexes were current at that time, or later
             for replica in followers:
                 replica.staleness_bound.record(replica.commit_index, sent_at, replica.applied_index)
 

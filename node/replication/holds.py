@@ -1,6 +1,8 @@
 """Keeps a group's commands out of its log for a moment, while a backup takes a consistent snapshot (P17).
 
-Held commands are admitted as usual, and reach the replica in their order when the hold ends. Reads and changes of
+backups/leader.py proposes a *barrier*, a command that shows when all earlier ones are applied, and begins the hold.
+Once all groups are held, it proposes a *marker*, which fixes the snapshot, and releases the hold with the marker first.
+So no command lies between the two. Held commands are admitted as usual, and keep their order. Reads and changes of
 members go on. See docs/internals/backup.md.
 """
 
@@ -17,8 +19,9 @@ from .write_loop import WriteLoop
 class Hold:
     """The hold on one group, with the commands that wait for its end.
 
-    `number` is chosen by the hold's owner. `term` is the term in which the hold began, and `log_time_ms` the log time
-    of its barrier. A gateway renews the hold by its `attempt`, unless that is 0.
+    `number` is drawn by this node for one request, and identifies the hold when it is released. `attempt` is the
+    gateway's id, by which it renews all its holds here at once; 0 if it renews none. `term` is the term in which the
+    hold began, and `log_time_ms` the log time of its barrier.
     """
 
     number: int
@@ -59,7 +62,7 @@ class Holds:
         return hold if replica.is_leader and replica.is_healthy and replica.term == hold.term else None
 
     def release(self, group: int, number: int, *, last_first: bool = False) -> None:
-        """End a hold, unless it has ended. With `last_first`, the last command overtakes the others."""
+        """End a hold, unless it has ended. With `last_first` the marker, which was held last, overtakes the others."""
         hold = self.by_group.get(group)
         if hold is None or hold.number != number:
             return

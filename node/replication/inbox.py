@@ -64,7 +64,7 @@ class RaftInbox:
         for replica in self._replicas.values():
             replica.session_changed(peer_id, now)
 
-    session_ended = session_began
+    session_ended = session_began  # both may lose messages
 
     def receive(self, peer_id: str, messages: Sequence[RaftMessage], last_received_heartbeat: int) -> None:
         """Handle the Raft messages of a frame. Raises InvalidMessage if the peer can't have followed the protocol.
@@ -86,7 +86,7 @@ class RaftInbox:
                 and peer_id not in replica.configurations.newest.replica_ids
                 and not replica.configurations.may_have_member(peer_id, message.source_replica)
             ):
-                continue
+                continue  # the sender was removed from the group
             if replica is None or message.target_replica != replica.replica_id:
                 if message.group not in self.cluster_groups:
                     raise InvalidMessage(f"there is no group {message.group}")

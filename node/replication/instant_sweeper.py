@@ -1,4 +1,4 @@
-"""Cleans up after backups: leaders end consistent snapshots and journals whose lease is over.
+"""Cleans up after backups: leaders end consistent snapshots (*instants*) and journals whose lease is over.
 
 A *sweep* is the command that ends them and deletes their rows.
 """

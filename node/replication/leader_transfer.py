@@ -44,8 +44,6 @@ TRAFFIC_SAMPLES_MAX = 6
 
 
 class TrafficSample(NamedTuple):
-    """The counters of a replica at one time."""
-
     taken_at: float
     written_bytes: int
     read_bytes: int
@@ -104,7 +102,7 @@ class LeaderTransfers:
         self._support = support
         self.leaderships_gained = 0
         self._blockers: dict[str, None] = {}
-        self._not_before: dict[int, float] = {}
+        self._not_before: dict[int, float] = {}  # by group, the earliest time for the next transfer
 
     def adopt(self, topology: Topology) -> None:
         self.preferred_leaders = topology.preferred_leaders
@@ -121,7 +119,6 @@ class LeaderTransfers:
         return bool(self._blockers)
 
     def set_leadership_blocker(self, reason: str, is_on: bool) -> None:
-        """Set or clear a reason to refuse leadership."""
         if is_on:
             self._blockers[reason] = None
         else:
@@ -185,7 +182,7 @@ class LeaderTransfers:
         if replica.is_healthy and not replica.has_applied_current_term:
             return None
         if must_leave:
-            if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
+            if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:  # a transfer has just been tried
                 return None
             return self._best_target(replica, now)
         if self._not_before.get(replica.group, 0.0) > now:

@@ -19,7 +19,6 @@ class LeadershipLog:
         self._gained = self._lost = 0
 
     def record(self, group: int, *, is_leader: bool) -> None:
-        """Record whether this node leads the group."""
         if is_leader == (group in self._led):
             return
         if is_leader:
@@ -28,7 +27,7 @@ class LeadershipLog:
         else:
             del self._led[group]
             self._lost += 1
-        if self._gained + self._lost == 1:
+        if self._gained + self._lost == 1:  # the first change since the last event
             self._supervisor.spawn("leadership log", self._write())
 
     async def _write(self) -> None:

@@ -34,7 +34,12 @@ GAP_S = 1.5
 
 
 class LinkHealth:
-    """The verdict on this node's bandwidth. Each tick calls `observe`, and then `judge`."""
+    """The verdict on this node's bandwidth. Each tick calls `observe`, and then `judge`.
+
+    The link is *saturated* if a queue of writes stands, commands are refused, and the CPU is not the cause. It then
+    counts as slow for `backoff_s`, if the node has become leader recently (*probation*) or was slow before (*relapse*).
+    It is *excused* for a while if other leaders queue up as well, or already refuse to lead.
+    """
 
     def __init__(self, support: Support) -> None:
         self.is_slow = False

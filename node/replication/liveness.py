@@ -57,7 +57,6 @@ class Liveness:
         """A peer that shows that this node is not isolated, while no member of its groups does."""
 
     def set_peers(self, peers: Iterable[str]) -> None:
-        """Set the nodes to exchange heartbeats with."""
         self._peers = tuple(peers)
         for removed in self._support.usual_syncs_s.keys() - self._peers:
             del self._support.usual_syncs_s[removed]

@@ -1,7 +1,8 @@
 """Keeps the commands that would meet a lock out of the log, and appends them in the order of their arrival.
 
 Nothing here decides an outcome: replicas check the locks themselves. Without the queue, commands on a busy key would
-fill the log with the verdict LOCKED, and some would never get their turn. See docs/internals/transactions.md.
+fill the log with the verdict LOCKED, and some would never get their turn. A *step* is a command of a transaction's
+*attempt*: a prepare takes locks, and a decide or finish releases them. See docs/internals/transactions.md.
 """
 
 import asyncio
@@ -43,10 +44,10 @@ class LockWaiter:
     command: ParsedCommand
     wanted: Wanted
     size: int
-    weight: int
+    weight: int  # what it counts towards WAITING_KEYS_MAX
     propose: Callable[[], asyncio.Future[Applied]]
     outcome: asyncio.Future[Applied]
-    until: float
+    until: float  # when it stops waiting for its locks
 
     @property
     def attempt(self) -> bytes:
@@ -63,7 +64,7 @@ class LockQueue:
     waiters: list[LockWaiter] = field(default_factory=list)
     weight: int = 0
     weight_by_user: dict[bytes | None, int] = field(default_factory=dict)
-    awaited: dict[LockName, bool] = field(default_factory=dict)
+    awaited: dict[LockName, bool] = field(default_factory=dict)  # True if a waiter wants to write
     acquiring: Locks = field(default_factory=Locks)
     leaving: set[bytes] = field(default_factory=set)
 
@@ -133,7 +134,7 @@ class LockQueues:
         if machine is None:
             raise self._replica_set.not_leader(group)
         queue, held, wanted = self.by_group.get(group) or LockQueue(), machine.parts.locks, wanted_locks(command)
-        if command.operations and command.operations[0][0] == DELETE_RANGE:
+        if command.operations and command.operations[0][0] == DELETE_RANGE:  # it waits for the first lock in its range
             wanted = {key: True} if (key := held.first_key(*command.operations[0][1:])) else {}
         elif machine.state.expiring_keys and command.step_kind == "prepare":
             # Shared locks that overlap would keep a record from expiring for as long as they are requested.
@@ -251,6 +252,7 @@ class LockQueues:
 
 
 def pass_on(target: asyncio.Future[Applied], source: asyncio.Future[Applied]) -> None:
+    """Give `target` the result, error or cancellation of `source`, unless it is done already."""
     if source.cancelled():
         target.cancel()
     elif (error := source.exception()) is not None:
@@ -333,7 +335,6 @@ class TransactionShares:
             raise share_used_up(user, "decisions")
 
     def add(self, command: ParsedCommand, size: int, parts: Parts, applied: asyncio.Future[Applied]) -> None:
-        """Count a step that has been proposed."""
         step = command.step
         if step is None or not command.owner:
             return

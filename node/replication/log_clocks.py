@@ -24,8 +24,6 @@ HEARTBEATS_PER_READING = 2
 
 
 class LogClocks:
-    """The log clocks of a node's replicas."""
-
     def __init__(self, *, replica_set: ReplicaSet, support: Support, write_loop: WriteLoop) -> None:
         self.is_enabled = False
         """Whether the feature level allows clock readings. Until then, expiry.py logs the time."""
@@ -64,7 +62,6 @@ class LogClocks:
             )
 
     def tick(self, now: float) -> None:
-        """Store the readings, if it is time to."""
         if now < self._store_at or not self.is_enabled:
             return
         self._store_at = now + TIME_INTERVAL_S

@@ -20,7 +20,7 @@ def put_summary(engine: Engine, batch: WriteBatch, group: int, log: Log, applied
     terms, spans = log.terms_up_to(applied_index), log.sizes.spans_before(applied_index)
     summary = LogSummary(
         last_index=applied_index,
-        last_header=stored_header(engine, group, applied_index),
+        last_header=stored_header(engine, group, applied_index),  # shows at a start whether it is still the same entry
         term_starts=[index for index, _ in terms],
         terms=[term for _, term in terms],
         span_bytes=[size for size, _ in spans],

@@ -39,10 +39,7 @@ class LedGroup:
 
 
 class MembershipChanges:
-    """Changes of the groups that this node leads.
-
-    Each change names the index of the configuration that it was made for, and is refused if the group has another one.
-    """
+    """Changes the groups led here. Each change must name the index of the group's newest configuration."""
 
     def __init__(
         self,

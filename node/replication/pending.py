@@ -172,10 +172,7 @@ class CommandAdmission:
         return pending.repeats[-1]
 
     def admit(self, command_id: CommandId, size: int, now: float, is_urgent: bool = False) -> PendingCommand:
-        """Count a new command whose `Cost.stored` is `size`. Raises Overloaded.
-
-        Slow commits do not keep out an urgent one.
-        """
+        """Count a command whose `Cost.stored` is `size`. Raises Overloaded, but for slow commits only if not urgent."""
         backlog = self.pending_bytes + self.pending_commands * COMMAND_OVERHEAD_BYTES
         is_full = self.pending_commands >= self._commands_max or self.pending_bytes >= self._bytes_max
         is_slow = now < self._backlog_limit.until and backlog >= self._backlog_limit.limit
@@ -191,7 +188,6 @@ class CommandAdmission:
         return pending
 
     def observe(self, command_id: CommandId, observer: Callable[[CommandId, Applied | Exception], None]) -> None:
-        """Set the observer of a pending command."""
         self._pending[command_id].observer = observer
 
     async def drain(self) -> None:

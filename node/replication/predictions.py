@@ -130,7 +130,7 @@ class Predictions:
         for _, key, _ in operations:
             if key in prediction.rows and prediction.rows[key][1] == command_id:
                 del prediction.rows[key]
-        if isinstance(outcome, Exception) or outcome.outcome[0] != Verdict.APPLIED:
+        if isinstance(outcome, Exception) or outcome.outcome[0] != Verdict.APPLIED:  # the first byte is the verdict
             prediction.failed += 1
             self.follow(group, operations)
         if not prediction.commands:

@@ -59,7 +59,8 @@ class CommandPreparation:
 class Preparations:
     """The queues of commands that wait to be prepared. Groups take turns, with one slice of `work_max` each.
 
-    Only one command at a time goes on after NEEDS_MEMORY (P12). It is the first of its queue, so it waits for no other.
+    Steps yield NEEDS_MEMORY before they take much memory, and only one command at a time goes on after that (P12). It
+    is the first of its queue, so it waits for no other.
     """
 
     def __init__(
@@ -92,7 +93,7 @@ class Preparations:
             try:
                 if not self._inline_slice.is_over:
                     preparation.needs_memory = self._inline_slice.advance(steps)
-            except StopIteration as proposed:
+            except StopIteration as proposed:  # the steps have ended within the slice, the usual case
                 outcome: asyncio.Future[Applied] = proposed.value
                 return outcome
         if self._bytes >= self._bytes_max:
@@ -116,7 +117,7 @@ class Preparations:
         for preparation in self.by_group.get(group, ()):
             if attempt and preparation.attempt == attempt:
                 preparation.fail(keys_locked())
-                preparation.awaited_at = -inf
+                preparation.awaited_at = -inf  # `_continue_first` then drops it
 
     def _run_slice(self) -> None:
         group = next(iter(self.by_group))
@@ -129,7 +130,7 @@ class Preparations:
         finally:
             del self.by_group[group]
             if queue:
-                self.by_group[group] = queue
+                self.by_group[group] = queue  # at the end, so that the other groups come first
             if self.by_group:
                 asyncio.get_running_loop().call_soon(self._run_slice)
 

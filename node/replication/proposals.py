@@ -1,5 +1,13 @@
 """How a command gets into the log of a group that this node leads, and why it may be rejected.
 
+A client's command passes these steps in turn. The node's own commands begin at the last one.
+
+* `propose_request` lets it wait for keys that transactions have locked (lock_queues.py).
+* `_propose_unlocked` has it prepared if necessary (preparations.py). `_prepare` computes its *additions*, such as
+  index entries and the results of patches, and wraps it with them and with the *stamp* of the index catalog.
+* `_propose_logged` takes the final bytes, and works out their anchor, cost and urgency.
+* `propose` checks leadership, disk space and load, and queues the bytes in the replica.
+
 Commands from another node are checked in slices, but one request's commands are then proposed without a pause, which
 preserves their order. The steps of transactions never wait for a checking slice.
 """
@@ -177,6 +185,7 @@ class Proposals:
         return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
     def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
+        """Propose a step that *resolves* an earlier one: it returns that one's outcome, or rules it out for good."""
         machine = self._replica_set.state_machines[group]
         assert isinstance(machine, RecordStateMachine), "the queue of locks has taken a step for the system group"
         machine.expect(command)
@@ -186,10 +195,10 @@ class Proposals:
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
     ) -> asyncio.Future[Applied]:
-        """Propose a command now, or when it has been prepared."""
+        """Propose a command that no lock holds up: now, or when it has been prepared."""
         machine = self._replica_set.state_machines.get(group)
         if not isinstance(machine, RecordStateMachine) or not self._replicas[group].is_leader:
-            return self._propose_logged(group, command, encoded, ())
+            return self._propose_logged(group, command, encoded, ())  # nothing to prepare, or it raises NotLeader
         is_predicted = command.has_patches or after is not None
         if is_predicted or self._predictions.followed:
             command = command if isinstance(command, ParsedCommand) else parse_command(encoded)

@@ -58,10 +58,7 @@ def delete_entries(batch: WriteBatch, group: int, indexes: range) -> None:
 def delete_compacted(
     engine: Engine, batch: WriteBatch, group: int, log: Log, entries_max: int, bytes_max: int
 ) -> tuple[int, int]:
-    """Stage the deletion of the oldest compacted entries that fit into both limits, or of a single larger one.
-
-    Returns their number and their size.
-    """
+    """Stage deleting the oldest compacted entries within both limits, or one larger. Returns their number and size."""
     indexes, size = log.compacted, log.compacted_bytes
     count = len(indexes)
     if size is None or count > entries_max or (size > bytes_max and count > 1):
@@ -78,14 +75,11 @@ def delete_compacted(
 
 
 def load_replica(engine: Engine, group: int, record: ReplicaRecord, state: GroupState) -> RecoveredReplica:
-    """Load the Raft state of a replica. Raises RaftStateLost.
-
-    `state` is the position of the rows, or the last valid one if they can't be used.
-    """
+    """Load a replica's Raft state. `state` is the rows' position, or their last valid one. Raises RaftStateLost."""
     configurations = [(state.configuration_index, Configuration.decode(state.configuration))]
     log = load_log(engine, group, state)
     log_time_ms = state.log_time_ms
-    for entry in log.entries(state.applied_index + 1, log.last_index, 1 << 62):
+    for entry in log.entries(state.applied_index + 1, log.last_index, 1 << 62):  # no limit on bytes
         log_time_ms = max(log_time_ms, entry.content.log_time_ms)
         if entry.content.HasField("configuration"):
             configurations.append((entry.index, Configuration.decode(entry.content.configuration)))
@@ -193,7 +187,7 @@ def load_log(engine: Engine, group: int, state: GroupState) -> Log:
 
 def check_whole_log_fits(engine: Engine, group: int) -> None:
     """Raise RaftStateLost if the log is too long to hold in memory, which would be exhausted at every start."""
-    known = load_summary(engine, group, applied_index=1 << 64)
+    known = load_summary(engine, group, applied_index=1 << 64)  # accept a summary up to any index
     if known and (known.last_index > APPLIED_ENTRIES_READ_MAX or sum(known.span_bytes) > APPLIED_BYTES_HELD_MAX):
         raise RaftStateLost("its state is lost, and its log is too long to be read without it")
 

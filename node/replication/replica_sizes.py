@@ -77,7 +77,7 @@ class SizeSample:
 
     def add(self, key: bytes, stored: bytes, weight: float) -> None:
         """Count a row as the engine has it. A damaged one gives wrong numbers, and no error."""
-        self.records += weight
+        self.records += weight  # each sampled row stands for `weight` rows
         self.key_bytes += weight * len(key)
         self.row_bytes += weight * (len(key) + len(stored))
         self.row_disk_bytes += weight * row_disk_bytes(len(key), len(stored))

@@ -47,6 +47,7 @@ from .raft_storage import RaftStateLost, delete_entries, load_replica
 from .replica_sizes import ReplicaSizes
 from .write_loop import WriteLoop, not_leader
 
+# Takes the group, its stored state, and the time from which the replica may vote.
 ReplicaFactory: TypeAlias = Callable[[int, RecoveredReplica, float], Replica[PendingCommand]]
 
 DELETED_KINDS = tuple(kind for kind in keyspace.GROUP_KINDS if kind is not keyspace.Kind.REPLICA)
@@ -252,10 +253,7 @@ class ReplicaSet:
         return self.replicas[group].contradicts_committed(state.applied_index, state.applied_term)
 
     def report_snapshot_progress(self, group: int, node_id: str, index: int) -> None:
-        """Report that a snapshot at `index` is being sent from here to a node.
-
-        If the local replica is the leader, it keeps the log after that index for the node.
-        """
+        """Report that a snapshot at `index` is being sent to a node, so that a leader here keeps the log after it."""
         replica = self.replicas.get(group)
         if replica is not None:
             replica.record_snapshot_progress(node_id, index, self._clock.now())
@@ -454,7 +452,7 @@ class ReplicaRepair:
         return True
 
     def rewrite_record(self, group: int) -> bool:
-        """Rewrite the record of the group's replica."""
+        """Rewrite the record of the group's replica. Always returns True, because the record is always in memory."""
         batch = WriteBatch()
         put_replica_record(batch, group, self._records[group])
         self._engine.write(batch)

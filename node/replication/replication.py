@@ -332,9 +332,9 @@ class Replication:
                 if start and slice_.spend(count * TICK_WORK):
                     await slice_.pause(next_iteration)
                     now = self._clock.now()
-                some = replicas[start : start + count]
-                self.write_loop.tick(some, now)
-                for replica in some:
+                ticked = replicas[start : start + count]
+                self.write_loop.tick(ticked, now)
+                for replica in ticked:
                     if cache_bytes < BYTES_IN_MEMORY_MAX:
                         replica.log.evict(replica.applied_index, cache_bytes)
                     if looks_at_logs and self._applier.has_log_to_compact(replica):
@@ -388,7 +388,7 @@ class Replication:
         self.transfers.set_leadership_blocker(LINK_SLOW, link.is_slow)
 
     async def _wait_for_tick(self) -> float:
-        """Return when the next tick was due. A steady node leaves out two of three ticks."""
+        """Wait for the next tick, and return the time at which it was due. A steady node leaves out two of three."""
         now = self._clock.now()
         pause_s = aligned_pause_s(now, QUIET_S_MIN)
         if self._expiry.round_at is not None:
@@ -403,7 +403,7 @@ class Replication:
             finally:
                 timer.cancel()
             now = self._clock.now()
-            if now > due_at - TICK_INTERVAL_S:
+            if now > due_at - TICK_INTERVAL_S:  # otherwise it was woken early, and takes the next regular tick
                 return due_at
         pause_s = aligned_pause_s(now, TICK_INTERVAL_S)
         await self._clock.sleep(pause_s)
@@ -419,7 +419,7 @@ class Replication:
             and not self._support.has_write_queue
             and not self.proposals.lock_queues.by_group
             and not self.instant_sweeper.is_sweeping
-            and self._look_at_logs_at > -inf
+            and self._look_at_logs_at > -inf  # no log waits to be compacted
             and not self.transfers.refuses_leadership
             and all(replica.is_steady(now) for replica in self._replicas.values())
         )
@@ -459,6 +459,6 @@ class Replication:
             case ConfigurationApplied(group, index, configuration):
                 self.replica_set.remove_if_not_member(group, index, configuration)
                 return
-            case LeaderChanged(group, self._node_id, _):
+            case LeaderChanged(group, self._node_id, _):  # matches only if this node is the new leader
                 self.transfers.leadership_gained(group, self._clock.now())
         self._publish(event)

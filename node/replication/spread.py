@@ -33,6 +33,7 @@ class Spread:
         self._targets = topology.targets_of(group)
         self._voters = frozenset(voters)
         self._is_able = is_able
+        # Those that do not work come first.
         self._surplus_voters = sorted((node for node in voters if node not in self._targets), key=is_able)
         self._voters_min = min(len(voters), len(self._targets))
         self._allowed_vital_places = vital_places(topology, voters) | vital_places(topology, self._targets)
@@ -57,7 +58,7 @@ class Spread:
     def _may_change_alone(self, node: str) -> bool:
         if self._topology.feature_level < JOINT_CONFIGURATIONS_LEVEL or self._voters_min < TOLERANT_VOTERS_MIN:
             return True
-        return self._is_spread(self._voters ^ {node})
+        return self._is_spread(self._voters ^ {node})  # the voters after the node has joined or left
 
     def _joint_change(self, node: str, others: Sequence[str]) -> VoterChange | None:
         """Lets the node join or leave the voters, together with as few of the others as possible."""

@@ -2,7 +2,8 @@
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
 leader has its figures at once. The counters are not replicated: no row of a group and no outcome depends on them. Each
-batch stores the counters that it changes, so they survive a crash.
+batch stores the counters (*tallies*) that it changes, so they survive a crash. A stored counter names its group's
+state, and a start trusts a group's counters only if the newest names the present one.
 """
 
 import asyncio
@@ -73,7 +74,6 @@ class UsageCounters:
         self._has_work = asyncio.Event()
 
     def set_prefixes(self, prefixes: Iterable[bytes]) -> None:
-        """Count the usage of exactly these prefixes."""
         if (wanted := tuple(prefixes)) != self.prefixes:
             self.prefixes = wanted
             self._lengths = sorted({PREFIX_BYTES + len(prefix) for prefix in wanted})
@@ -135,10 +135,8 @@ class UsageCounters:
             return
         for state_key in self._count(staged):
             group = group_of(state_key)
-            if self._counted_machines.get(group) is not self._machines.get(
-                group
-            ):  # the old tallies must not name this state
-                self._renew()
+            if self._counted_machines.get(group) is not self._machines.get(group):
+                self._renew()  # the counters of the replaced rows must not name this state
             self._stage(group, (staged.changes[state_key] or b"")[:HEADER_BYTES], staged.changes)
 
     def _count(self, staged: StagedBatch) -> list[bytes]:
@@ -164,7 +162,7 @@ class UsageCounters:
                         and old[ENTRIES_SIZE] == NO_INDEXES == new[ENTRIES_SIZE]
                         and old[_KIND] == new[_KIND]
                     ):
-                        tally.used_bytes += len(new) - len(old)
+                        tally.used_bytes += len(new) - len(old)  # replaced, and neither has index entries
                     elif new and not old and new[ENTRIES_SIZE] == NO_INDEXES and new[_KIND] == _WITHOUT_EXPIRY:
                         tally.used_bytes += len(stored_key) + len(new) - _OVERHEAD_BYTES
                     else:
@@ -201,8 +199,8 @@ class UsageCounters:
         while True:
             await self._has_work.wait()
             self._has_work.clear()
-            while unread := [(start, each) for start, each in self._tallies.items() if not each.is_complete]:
-                for start, tally in unread:
+            while incomplete := [(start, each) for start, each in self._tallies.items() if not each.is_complete]:
+                for start, tally in incomplete:
                     await next_slice()
                     self.follow_replicas()
                     if self._tallies.get(start) is tally:
@@ -224,4 +222,4 @@ class UsageCounters:
         rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_READ, bytes_max=BYTES_PER_READ)
         tally.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
         is_cut = len(rows) == ROWS_PER_READ or sum([len(stored) for _, stored in rows]) >= BYTES_PER_READ
-        tally.position = rows[-1][0] + b"\x00" if is_cut else tally.end
+        tally.position = rows[-1][0] + b"\x00" if is_cut else tally.end  # just after the last key

@@ -144,7 +144,7 @@ class WriteLoop:
         self._node_rows: dict[bytes, bytes] = {}
         self._suspended: Counter[int] = Counter()
         """Groups that store nothing for now, each with the number of callers that want it so."""
-        self._storing_once: set[int] = set()
+        self._storing_once: set[int] = set()  # suspended groups that may store in the next cycle
         self.before_write: list[Callable[[WriteBatch], None]] = []
         """Scrubs get each write of a cycle while the engine still has the old rows, and may add a node record."""
         self.observe_batch: Callable[[WriteBatch], None] | None = None
@@ -200,10 +200,7 @@ class WriteLoop:
     # The cycle
 
     async def run(self) -> None:
-        """Run group commits until cancelled.
-
-        Raises EngineFailed, which must stop the node. Pending commands are not answered then.
-        """
+        """Run group commits until cancelled. Raises EngineFailed: the node must stop, and no command is answered."""
         last_cycle_at = self._clock.now()
         try:
             while True:
@@ -349,7 +346,7 @@ class WriteLoop:
             if size >= limits.bytes_stored_max or (self._applier.backlog and self._applier.is_behind(replica)):
                 self.schedule(replica.group)
                 continue
-            ready = replica.write(now, limits.reads_max // 2, limits.bytes_max)
+            ready = replica.write(now, limits.reads_max // 2, limits.bytes_max)  # a mutation may need two reads
             if ready is not None:
                 if ready.writes is not None:
                     size += put_writes(batch, replica.group, ready.writes)
@@ -424,7 +421,7 @@ class WriteLoop:
     def store_node_row(self, key: bytes, value: bytes) -> None:
         """Write and sync a row of this node with the next entries, or alone if there are none."""
         if not self._node_rows:
-            self.call_after_sync(lambda: None)
+            self.call_after_sync(lambda: None)  # a waiting callback causes a cycle and a sync
         self._node_rows[key] = value
 
     def _finish_sync(self) -> None:
@@ -435,10 +432,7 @@ class WriteLoop:
             self._handle_synced()
 
     def _handle_synced(self) -> None:
-        """Send the messages that had to wait for the sync: the acknowledgements and votes of followers.
-
-        Leaders count their own copy from now on.
-        """
+        """Send the acknowledgements and votes that had to wait for the sync. Leaders count their own copy from now."""
         now = self._clock.now()
         self._sync_s_max = max(self._sync_s_max, now - self._sync_started_at)
         self.sync_times.observe(now - self._sync_started_at)
@@ -522,7 +516,7 @@ class WriteLoop:
         self.schedule(group)
 
     def resume(self, group: int) -> None:
-        self._suspended -= Counter([group])
+        self._suspended -= Counter([group])  # also removes the group once its count is 0
         self.schedule(group)
 
     def schedule_deferred(self) -> None:

@@ -32,14 +32,14 @@ class Brake:
         self._group = group
         self._write_loop = write_loop
         self._clock = clock
-        self._lead = 0.0
+        self._lead = 0.0  # the chunks that writers have added beyond their share
         self._lead_at_extra_cycle = inf
         """The next extra cycle waits until the stream has made up for the last, or they alone might outrun it."""
         self._was_urgent = False
         """Whether the last chunk was urgent. Writers never wait for a transfer that waits for its rate limit."""
         self._has_sent = False
         """Whether a chunk has been sent since the timer was started."""
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None  # set exactly while the group is suspended
         self._released_at = -inf
 
     @property

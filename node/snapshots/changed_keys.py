@@ -19,6 +19,8 @@ PACKS_WAITING_MAX = 4
 class ChangedKeys:
     """A compact queue of changed keys. `take` returns a key at least once after each `add`.
 
+    Keys gather in `_recent`, are compressed into `_packed` when there are many, and leave through `_next`.
+
     >>> keys = ChangedKeys()
     >>> [keys.add(key, 0.5) for key in (b"b", b"a", b"b")], keys.is_due
     ([0.5, 0.5, 0.0], True)
@@ -30,7 +32,7 @@ class ChangedKeys:
         self._recent: dict[bytes, float] = {}
         """The keys that are not packed yet, each with the fraction of a chunk that was counted for its row."""
         self._recent_bytes = 0
-        self._owed_chunks = 0.0
+        self._owed_chunks = 0.0  # how many chunks the rows of all keys would fill
         self._packed: deque[bytes] = deque()
         self.packed_bytes = 0
         self._next: list[bytes] = []

@@ -64,7 +64,6 @@ class InvalidChunk(Exception):
 
 
 def snapshot_ranges(group: int) -> list[Bounds]:
-    """The key ranges of the rows in a snapshot."""
     return [kind_range(kind, group) for kind in SNAPSHOT_KINDS]
 
 
@@ -91,15 +90,12 @@ def make_chunk(
 
 
 def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> None:
-    """Check that this chunk follows `previous_checksum` in the transfer `view`. Raises InvalidChunk.
-
-    `view` is 0 if the chunk begins a new transfer.
-    """
+    """Check that a chunk follows `previous_checksum` in the transfer `view` (0: a new one). Raises InvalidChunk."""
     if chunk.view == 0 or (view and chunk.view != view):
         raise InvalidChunk(f"the chunk belongs to copy {chunk.view}, but {view or 'a new one'} was requested")
     if chunk.checksum != checksum_of(chunk, previous_checksum):
         raise InvalidChunk("the chunk is damaged, or a chunk before it is missing")
-    needs_state = not view or (chunk.is_last and chunk.HasField("changes"))
+    needs_state = not view or (chunk.is_last and chunk.HasField("changes"))  # the first, and a live transfer's last
     if bool(chunk.state) is not needs_state:
         raise InvalidChunk("the chunk lacks the state of the group, or has one in the wrong place")
     if max(chunk.disk_bytes, chunk.remaining_bytes) >= NUMBER_MAX:
@@ -231,7 +227,7 @@ class SnapshotRows:
             rows += found[: last + 1]
             bytes_left -= sizes[last]
             self._ranges[0] = (rows[-1][0] + b"\x00", end)
-            self._limit = 2 + CHUNK_BYTES_MAX * len(found) // sizes[-1]
+            self._limit = 2 + CHUNK_BYTES_MAX * len(found) // sizes[-1]  # a few more such rows than fill a chunk
             self._count_read(last + 1, sizes[last], sum(map(len, values[: last + 1])))
         return rows
 

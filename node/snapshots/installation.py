@@ -50,7 +50,7 @@ class RecentRate:
         self._last_at = now
 
     def bytes_per_s(self, now: float) -> float:
-        age_s = max(RATE_COVERED_S_MIN, now - self._first_at)
+        age_s = max(RATE_COVERED_S_MIN, now - self._first_at)  # the divisor is this time, decayed like the bytes
         return self._decayed_bytes(now) / (RATE_WINDOW_S * (1 - exp(-age_s / RATE_WINDOW_S)))
 
     def _decayed_bytes(self, now: float) -> float:
@@ -74,11 +74,11 @@ class Installation:
     tables: int = 0
     state: GroupState | None = None
     """The newest group state that has arrived. It belongs to the rows only when the snapshot is complete."""
-    view: int = 0
-    is_live: bool = False
-    after_key: bytes = b""
-    highest_key: bytes = b""
-    after_checksum: int = 0
+    view: int = 0  # the source's id for the transfer; 0 before the first chunk
+    is_live: bool = False  # whether the source sends a live transfer (live_transfer.py), and not a fixed view
+    after_key: bytes = b""  # the last row received of a fixed view; a broken stream resumes after it
+    highest_key: bytes = b""  # how far the source's *walk*, its scan in key order, has come
+    after_checksum: int = 0  # that of the last chunk received
     is_complete: bool = False
     rows: int = 0
     bytes: int = 0

@@ -67,10 +67,7 @@ FetchSnapshot = Callable[[str, SnapshotRequest], Chunks]
 
 
 class InstallAborted(Exception):
-    """The installation ends here, for the reason in the message.
-
-    If the replica still needs a snapshot, its leader offers another one.
-    """
+    """The installation ends, for the reason in the message. If a snapshot is still needed, the leader offers one."""
 
 
 class SourceSilent(InstallAborted):
@@ -81,7 +78,12 @@ HOLD_REASONS: dict[type[Exception], HoldReason] = {NoRoom: HoldReason.NO_ROOM, S
 
 
 class SnapshotInstaller:
-    """Installs the snapshots that are offered to the replicas of this node. The node runs `run` INSTALLS_MAX times."""
+    """Installs the snapshots that are offered to the replicas of this node. The node runs `run` INSTALLS_MAX times.
+
+    An offer creates a group's `SnapshotNeed` and queues the group. Each attempt is an `Installation`, which gets a
+    reservation of disk space once it begins to write. Writes *outrun* a transfer if they change rows faster than it
+    sends them. A *repair* replaces a lost voter, and any other transfer is a *move* (precedence.py).
+    """
 
     def __init__(
         self,
@@ -223,7 +225,7 @@ class SnapshotInstaller:
         else:
             self.counts.completed += 1
             need.is_met = True
-            need.last_failure = "the leader no longer had the log after it"  # or no further attempt follows
+            need.last_failure = "the leader no longer had the log after it"  # shown only if another attempt follows
             self._log.completed(installation, self._clock.now() - started_at)
         finally:
             if group in self._reservations:
@@ -240,7 +242,6 @@ class SnapshotInstaller:
         return not self._disk_reserve.is_short and self._replica_set.replicas[group].support.best_sync_s <= SYNC_S_MAX
 
     def _choose_tables(self, installation: Installation) -> None:
-        """Ask for table files if possible."""
         group, tables = installation.group, self._engine.tables
         if tables is not None and self.accepts_tables(group) and not self._needs[group].has_table_failed:
             installation.table_engine = self._engine.name
@@ -326,7 +327,7 @@ class SnapshotInstaller:
                 worked_s, size = self._clock.now() - began, installation.bytes - bytes_before
                 sent_bytes = chunk.ByteSize()
                 self.counts.bytes_received += sent_bytes
-                if not bytes_before:
+                if not bytes_before:  # the first chunk
                     await self._begin(installation)
                 worked_s += await self._write(installation, batch, size)
                 installation.count_rates(chunk, size, remaining_before, self._clock.now())
@@ -392,6 +393,7 @@ class SnapshotInstaller:
             )
             await self._clock.sleep(BACKLOG_CHECK_S)
         if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
+            # Set before each wait, and reported only if that is long. `advance` clears it.
             need.obstacle = TransferObstacle(HoldReason.SLOW_DISK, "a sync of the disk does not end")
             await self._synced.wait()
             self._unsynced_bytes = 0

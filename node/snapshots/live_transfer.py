@@ -47,7 +47,7 @@ class LiveTransfer:
         self._sent: deque[tuple[int, SnapshotChunk, int]] = deque()
         """The last chunks, each between the checksum before it and its size."""
         self._sent_bytes = 0
-        self._lost: deque[SnapshotChunk] = deque()
+        self._lost: deque[SnapshotChunk] = deque()  # chunks that a broken stream has lost, to be sent again
         self._checksum = 0
         self._has_begun = False
         self.child_cpu_s = 0.0
@@ -137,7 +137,7 @@ class LiveTransfer:
         changes.deleted_ends.extend(end for _, end in self._deleted_ranges)
         self._deleted_ranges = []
         rows = [] if part or are_changes_due or is_keepalive else self.walk.next_rows()
-        is_urgent = not (rows or part) or self._chunks_ahead >= 1
+        is_urgent = not (rows or part) or self._chunks_ahead >= 1  # it makes up for writes, and skips the rate limit
         if is_keepalive:
             is_urgent = False  # the transfer waits for its child, so writers neither outrun it nor should wait for it
         elif rows or part:

@@ -16,7 +16,11 @@ PAUSE_S_MIN = 0.01
 
 
 class Race:
-    """Compares writes with one transfer, in chunks. `is_outrun` is the verdict on the last complete window."""
+    """Compares writes with one transfer, in chunks. `is_outrun` is the verdict on the last complete window.
+
+    A transfer is outrun if all its chunks were *urgent* (they only made up for writes) while nearly as many were
+    written, or if it has paused for writers most of the time.
+    """
 
     def __init__(self, now: float) -> None:
         self.is_outrun = False

@@ -109,8 +109,6 @@ class ServedTransfer:
 
 
 class SnapshotSource:
-    """Serves the snapshots of this node's groups."""
-
     def __init__(
         self,
         *,
@@ -169,7 +167,7 @@ class SnapshotSource:
         if request.accepts_changes and not request.view:
             await self._replica_set.sizes.measure(request.group)
         served = self._resume(peer_id, request) if request.view else self._open(peer_id, request)
-        stream = served.stream = object()
+        stream = served.stream = object()  # a token: a later stream replaces it, and so ends this one
         served.kept_until = None
         is_last = False
         try:

@@ -31,7 +31,6 @@ class TableReceiver:
             self.close()
 
     def close(self) -> None:
-        """Discard an incomplete table."""
         if self._table is not None:
             self._table.close()
             self._table = None

@@ -124,7 +124,6 @@ class TableWalk:
             self._fail(f"the transfer was interrupted or outrun for {UNUSED_S_MAX:g} s", changed)
 
     def close(self) -> None:
-        """End the current export, if there is one."""
         if self._export is not None:
             self._export.close()
         self._export = self._part = None

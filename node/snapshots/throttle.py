@@ -31,7 +31,7 @@ class SnapshotThrottle:
         self._bytes_per_s_max = bytes_per_s_max
         self._pace = pace
         self._loop_share = loop_share
-        self._bytes_free_at = -inf
+        self._bytes_free_at = -inf  # each of the three is the time by which the earlier chunks are paid for
         self._loop_free_at = -inf
         self._urgent_free_at = -inf
 
