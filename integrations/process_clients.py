@@ -58,7 +58,6 @@ class Connection(Generic[AnyClient]):
                 return operation(client)
 
     async def arun(self, operation: Callable[[AnyClient], Awaitable[Result]]) -> Result:
-        """See `run`."""
         try:
             return await operation(self.client)
         except ClusterMismatch as mismatch:

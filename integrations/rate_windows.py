@@ -43,7 +43,7 @@ class MovingWindow:
     def time_of_hit(self, counts: Counts) -> int:
         if sum(at_ms >= self.start_ms for at_ms in counts) < EXACT_TIMES_MAX:
             return self.now_ms
-        return self.now_ms + -self.now_ms % (self.length_ms // EXACT_TIMES_MAX + 1)
+        return self.now_ms + -self.now_ms % (self.length_ms // EXACT_TIMES_MAX + 1)  # rounds up to a multiple
 
     def used(self, counts: Counts) -> int:
         return sum(count for at_ms, count in counts.items() if at_ms >= self.start_ms)

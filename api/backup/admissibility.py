@@ -106,18 +106,18 @@ class IndexCheck:
 
     def _derive(self, key: bytes, document: bytes, unique_values: dict[str, dict[bytes, bytes]]) -> None:
         claims = 0
-        total: list[tuple[str, bytes]] = []
+        all_entries: list[tuple[str, bytes]] = []
         for index, deriver in self._derivers.on_key(key):
             name = index.name
             if name in self.unfit:
                 continue
             try:
                 entries = deriver.entries(key, document)
-                check_total(name, [*total, *entries])
+                check_total(name, [*all_entries, *entries])
             except NotIndexable as error:
                 self._unfit(name, key, str(error))
                 continue
-            total += entries
+            all_entries += entries
             if not index.unique:
                 continue
             claims += len(entries)
@@ -136,10 +136,7 @@ class IndexCheck:
 
 
 class SeenValues:
-    """A set of the values of unique indexes, in a temporary file because they may not fit into memory.
-
-    It stores keyed hashes, so nothing of an encrypted backup reaches the disk.
-    """
+    """A set of unique values in a temporary file, to bound memory. Keyed hashes keep plain text off the disk."""
 
     def __init__(self) -> None:
         self._key = secrets.token_bytes(DIGEST_BYTES)
@@ -166,9 +163,10 @@ def refusal(key: bytes, problem: str) -> RestoreRefused:
 
 def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> None:
     """Raises RestoreRefused unless a cluster at this feature level can have all these indexes."""
-    has_many = level >= LATEST_RULES_LEVEL
-    total = sum(definition_of(each).places for each in indexes) if has_many else len(indexes)
-    limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
+    has_higher_limit = level >= LATEST_RULES_LEVEL
+    # A large definition counts as several indexes.
+    total = sum(definition_of(each).places for each in indexes) if has_higher_limit else len(indexes)
+    limit = DEFINITIONS_MAX if has_higher_limit else FIRST_DEFINITIONS_MAX
     remedy = "remove some with `ringhold index drop NAME`"
     if total > limit:
         raise RestoreRefused(

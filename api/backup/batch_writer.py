@@ -56,7 +56,7 @@ class PartWriter:
     def _write_first(
         self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]
     ) -> int:
-        """Write the first records of a batch, and return their number."""
+        """Write the first records of a batch, and return their number: 0 if they were too large."""
         with self._sizes.slot() as size:
             pause_work(0)  # so that Ctrl-C does not wait for hundreds of small parts
             part = batch[:size]
@@ -104,6 +104,7 @@ class BatchWriter:
             if answer.unchanged:  # such a record keeps what is left of the TTL from an earlier attempt
                 counters.by_lifetime_ms[0] += len(ttls_ms)
             else:
+                # Each TTL is rounded down to a power of two.
                 counters.by_lifetime_ms.update(1 << (each.bit_length() - 1) for each in ttls_ms)
             counters.kept += len(live) - len(wanted) + answer.conflicts
             counters.expired += len(part) - len(live)

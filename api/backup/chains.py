@@ -77,7 +77,7 @@ class BackupChain:
         if self._pin is not None:  # a plan, or the filling of a standby, may take longer than a pin lasts
             self._pin.keep()
         layers = [chain.from_iterable(link.chunks(segment)) for link in self.links]
-        return (each for each in newest_of_each_key(layers) if each.version)
+        return (each for each in newest_of_each_key(layers) if each.version)  # the version 0 is a deletion
 
     def verify(self, prefix: bytes, events: BackupEvents) -> int:
         """Read every chunk, and return the number of records under `prefix`. Raises BackupError."""

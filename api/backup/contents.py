@@ -73,7 +73,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     marker: Amount = 0
     journal: bytes = b""
     instant: bytes = b""
-    """The snapshot's tag, which series heads list; empty below feature level 4. 0.3.0 omits the fields from here on."""
+    """The snapshot's random tag, which series heads list; empty below level 4. 0.3.0 omits the fields from here on."""
     after: PointName | None = None
     """The newest restore point in the destination when the backup began."""
     key_id: bytes = b""
@@ -121,11 +121,11 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
     prefix: bytes
     fields: tuple[str, ...]
     unique: bool = False
-    rules: int = FIRST_RULES
+    rules: int = FIRST_RULES  # the version of the rules by which entries are derived from records
     filter: str | None = None
 
     def __post_init__(self) -> None:
-        if self.rules <= FIRST_RULES:
+        if self.rules <= FIRST_RULES:  # parsing only validates
             IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules, self.filter or "")
         else:  # the rules, fields and filter may be those of a later release, which only a restore must understand
             IndexDefinition.parse(self.name, self.prefix, map(str, range(len(self.fields))))

@@ -231,7 +231,7 @@ def begin_backup(
             note(f"making a full backup: {parent.manifest.id} has another number of partitions")
             parent = None
         parent_id = None if parent is None else parent.manifest.id
-        tag = min(each.tag for each in begun.partitions)
+        tag = min(each.tag for each in begun.partitions)  # the same in all partitions, and empty if any leader has none
         manifest = BackupManifest(
             backup_id,
             parent_id,
@@ -328,6 +328,7 @@ def next_id(known: list[str]) -> str:
     """An id above all known ones, even if the clock of this machine is behind that of an earlier writer."""
     moment, newest = datetime.fromtimestamp(time.time(), UTC), max(known, default="")
     with suppress(ValueError, OverflowError):  # there is none, or its digits are no time
+        # 19 characters end with the milliseconds.
         moment = max(moment, datetime.strptime(newest[:19], ID_TIME).replace(tzinfo=UTC) + timedelta(milliseconds=1))
     return f"{moment.strftime(ID_TIME)[:19]}-{secrets.token_hex(4)}"
 

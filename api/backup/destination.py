@@ -144,7 +144,7 @@ class FolderFiles:
 
 
 class BackupFiles(FolderFiles):
-    """The files of one backup."""
+    """The files of one backup. BEGUN and PROGRESS exist while it runs, and MANIFEST once it is finished."""
 
     def manifest(self, name: str = MANIFEST) -> BackupManifest | None:
         """The manifest, or None if the backup is unfinished. The file BEGUN has the same form."""

@@ -54,7 +54,7 @@ class BackupKey:
 
 
 class BackupCipher:
-    """AES-256-GCM. `key_check` is stored in the clear, and tells a wrong key from a changed file."""
+    """AES-256-GCM, with the nonce first. `key_check` is stored in the clear to tell a wrong key from a changed file."""
 
     def __init__(self, key: bytes, key_check: bytes) -> None:
         self._aead = AESGCM(key)

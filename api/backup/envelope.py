@@ -1,4 +1,4 @@
-"""What every file of a backup has around its content: a version, compression, encryption and a checksum.
+"""The envelope of every backup file: HEADER, the compressed and perhaps encrypted content, and a SHA-256 checksum.
 
 The checksum and the encryption also cover the file's name, which has the id of the backup and the position in it. So a
 file is valid in one place only. See docs/internals/formats.md.

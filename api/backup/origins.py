@@ -31,10 +31,10 @@ def continued_origin(
     """The origin of the next backup of a cluster. None if the destination has last served another cluster."""
     if is_being_taken_over(destination, cluster_id):
         return None
-    for newer, manifest in enumerate(readable_manifests(destination)):
+    for position, manifest in enumerate(readable_manifests(destination)):
         if manifest.origin is not None:
             return manifest.origin if manifest.origin.cluster_id == cluster_id else None
-        if newer == 0 and not may_have_made(destination, manifest, begun):
+        if position == 0 and not may_have_made(destination, manifest, begun):  # only the newest backup is compared
             return None
     return BackupOrigin(cluster_id)
 

@@ -134,6 +134,7 @@ class RestorePlanner:
         selection = RestoreSelection(
             inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
+        # A failed index refuses no records.
         idle = [each for each in own if each.state == "FAILED" and level >= FAILED_INDEXES_LEVEL]
         enforced = [each for each in own if each not in idle]
         # A resumed restore has passed these checks, and must reach its end whatever clients have written since.
@@ -388,8 +389,9 @@ class RestorePlanner:
 
 
 def stands_for(present: DeclaredIndex, index: ArchivedIndex) -> bool:
-    """Whether an existing index can replace an archived one. It may have later rules, as declared by an application."""
+    """Whether an existing index can replace an archived one. It may have a later version of the derivation `rules`."""
     is_alike = (present.prefix, present.fields, present.unique) == (index.prefix, index.fields, index.unique)
+    # From SIGNED_RULES on, a leading + or - is a direction, and no longer part of the field's name.
     if index.rules < SIGNED_RULES <= present.rules and any(each != without_sign(each) for each in index.fields):
         return False  # the same text names another field
     return is_alike and present.filter == index.filter and present.rules >= index.rules

@@ -96,7 +96,7 @@ class BackupRestorer:
             self._delete()
         # The id is the same in each attempt, also after one that ended before it could save its position.
         restore_id = sha256((plan.position.backup_id + plan.position.point).encode()).digest()[:REQUEST_ID_BYTES]
-        call(admin.backups.prepare_restore, plan.selection.revisions, restore_id)
+        call(admin.backups.prepare_restore, plan.selection.revisions, restore_id)  # skips the versions
         call(self._save_position)
         self._declare_indexes()
         self._in_threads(self._write_rest, self._unfinished_segments())
@@ -169,7 +169,7 @@ class BackupRestorer:
         self._position = self._position.after_deletion()
 
     def _end_skipped_versions(self) -> None:
-        """Close the skipped versions. A later restore of this backup must not give a deleted key its version again."""
+        """Close the skipped versions with the floor 0, so no later restore gives a deleted key its version again."""
         self._retrier.call(self._client.admin.backups.prepare_restore, [0])
 
     def _early_indexes(self) -> list[ArchivedIndex]:
@@ -292,8 +292,8 @@ class BackupRestorer:
     def _write_rest(self, segment: int, workers: SegmentWorkers) -> None:
         """Write the records of a segment that no earlier attempt has passed."""
         plan = self._plan
-        rest = (each for each in plan.chain.records(segment) if not plan.position.has_passed(segment, each.key))
-        for batch in plan.selection.batches(rest):
+        unwritten = (each for each in plan.chain.records(segment) if not plan.position.has_passed(segment, each.key))
+        for batch in plan.selection.batches(unwritten):
             self._write_batch(segment, workers, batch)
             with self._lock:
                 self._position = self._position.passing(segment, batch[-1].key, len(batch))

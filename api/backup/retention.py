@@ -161,12 +161,14 @@ def prunable_backups(
     if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
         backups = with_newest_verified(destination, backups, exempt, events)
         if reader.series and last_base_of_points(backups):
+            # Restore points can't continue a backup without a marker, so the newest one with a marker is verified too.
             no_bases = {each.id for each in backups if each.manifest and not each.manifest.marker}
             backups = with_newest_verified(destination, backups, exempt | no_bases, events)
             if base := last_base_of_points(backups):
                 events.note(f"{base} stays, because restore points can't continue the later backups of version 0.2.0")
                 rule = replace(rule, exempt=exempt | {base})
         rule = replace(rule, needed=needed_by_points(reader, backups, rule))
+    # A pin expires only if it is old both by the clock and by log time.
     expired_s = max(0.0, min(now_s - PIN_LEASE_S, older_s(with_log_times(backups), PIN_LEASE_S)))
     pinned = pinned_among(destination, rule.prunable(backups), expired_s)
     for backup_id in sorted(pinned):
@@ -250,15 +252,15 @@ class RetentionRule:
     """Decides which backups to prune. `exempt` and `needed` ones stay, but only `needed` ones count towards `keep`."""
 
     keep: int
-    created_since_s: float
-    written_since_s: float
+    created_since_s: float  # finished backups that were created after this Unix time stay
+    written_since_s: float  # unfinished ones stay if they were written after this one
     exempt: set[str]
     needed: frozenset[str] = frozenset()
 
     def prunable(self, backups: Sequence[ListedBackup]) -> list[ListedBackup]:
         needed: set[str | None] = set(self.needed)
         prunable = []
-        newer = newer_scheduled = 0
+        newer = newer_scheduled = 0  # the complete backups so far: all, and those that `follow` has not made
         for backup in reversed(backups):
             if backup.id in self.exempt:
                 is_kept = True

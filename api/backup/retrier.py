@@ -38,7 +38,7 @@ class Retrier:
             try:
                 result = function(*arguments, **options)
             except PASSING_ERRORS as error:
-                has_advanced = bool(number_in(error.details, "deleted"))
+                has_advanced = bool(number_in(error.details, "deleted"))  # a range deletion that has made progress
                 if give_up_at is None or has_advanced:
                     give_up_at = time.monotonic() + self._retry_for_s
                 if time.monotonic() >= give_up_at or self._is_wrong_address(error):

@@ -112,6 +112,7 @@ class S3Store:
             try:
                 return self._download(name, bytes_max)
             except FAILURES as error:
+                # A *lone* failure: only this object fails.
                 is_lone = may_be_rotten(error) and self._delivers_other_than(name)
                 self._has_answered |= is_lone
                 lone_failures = lone_failures + 1 if is_lone else 0

@@ -43,7 +43,7 @@ class PositionRecord:
 
     def remove(self) -> None:
         while version := self._version():
-            self._may_be_removed = True
+            self._may_be_removed = True  # if the answer is lost, the repetition must accept a missing record
             try:
                 self._client.delete(self.key, if_version=version)
             except ConditionNotMet:

@@ -34,6 +34,7 @@ def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
             if not row:
                 records.append(ArchivedRecord(key))
                 continue
+            # A row is HEAD, `size` bytes of index entries, the value, and the expiry time if it has a TTL.
             kind, version, create_version, size = HEAD.unpack_from(row)
             start = HEAD_BYTES + size
             if kind == PLAIN_KIND and start <= len(row):

@@ -39,10 +39,7 @@ class BackupStore(Protocol):
         """The current time by the clock that timestamps the files."""
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
-        """At most the first `bytes_max` bytes of a file. None if it does not exist.
-
-        Raises BackupDamaged if the store works, but has lost the content of this file.
-        """
+        """At most the first `bytes_max` bytes; None without the file. Raises BackupDamaged if its content is lost."""
 
     def write(self, name: str, content: bytes) -> None:
         """Create or replace a file, atomically and durably."""

@@ -44,7 +44,6 @@ class CsvLines(Iterator[str]):
         return text
 
     def start_row(self) -> None:
-        """Mark the next line as the start of a row."""
         self.first_line += len(self.row)
         self.row.clear()
         self._characters = 0
@@ -89,6 +88,7 @@ class CsvTable:
     def _rows_below(self, columns: TableColumns) -> Iterator[Row | BadRow]:
         lines, layout, width = self._lines, self._layout, len(columns.names)
         delimiter, text = self._delimiter, "".join(lines.row)
+        # Spaces after delimiters are also skipped if the header has one after each.
         reader = self._reader(delimiter, layout.trim or text.count(delimiter) == text.count(delimiter + " "))
         # An export has the quotes of RFC 4180, and so has a file with quotes in its header.
         are_quotes_known = layout.quotes is not None or not layout.is_table or '"' in text
@@ -201,9 +201,9 @@ class CsvTable:
         of the file, or if each line in between has as many cells as the header.
         """
         advice = self._backslash_advice() or f"; {QUOTES_ARE_TEXT}"
-        if rest := self._lines.row[1:]:
-            before, quote, _ = rest[-1].partition('"')
-            if not quote or not before or before.endswith(self._delimiter) or self._are_rows(rest[:-1], width):
+        if further_lines := self._lines.row[1:]:
+            before, quote, _ = further_lines[-1].partition('"')
+            if not quote or not before or before.endswith(self._delimiter) or self._are_rows(further_lines[:-1], width):
                 self._lines.unread(kept=1)
                 return f"unclosed quote{advice}"
         return too_long_text() if isinstance(error, RowTooLong) else f"not valid CSV: {error}{advice}"

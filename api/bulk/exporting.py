@@ -206,10 +206,7 @@ class ExportFile:
         self._file.close()
 
     def write(self, pages: Iterable[list[Record]], position: ExportPosition) -> None:
-        """Continue at `position`, which `pages` advance, and finish the file.
-
-        Raises BulkError if the file does not have what `position` says, and the errors of `pages`.
-        """
+        """Continue at `position`, which `pages` advance, and finish. Raises BulkError if the file is too short."""
         if os.fstat(self._file.fileno()).st_size < position.size:
             raise cannot_resume(f"{self._partial_path} was removed or shortened")
         if position.size:

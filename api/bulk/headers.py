@@ -28,7 +28,7 @@ def find_header(
     there is none, the row that looks most like a header is returned, for the error of `check_required`.
     A row that is narrower than `width_min` is a title too.
     """
-    wider: list[list[str]] = []
+    wider: list[list[str]] = []  # the rows rejected so far
     for line, cells in islice(rows, HEADER_ROWS_MAX):
         if wider and name_count(cells) <= name_count(wider[-1]) and not width_min:
             continue
@@ -37,6 +37,7 @@ def find_header(
                 warnings.add("title", f"the header is line {line}; the lines above it are skipped")
             return cells
         wider.append(cells)
+    # The first with at least half as many names as the last.
     return next((cells for cells in wider if 2 * name_count(cells) >= name_count(wider[-1])), [])
 
 

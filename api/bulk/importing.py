@@ -50,9 +50,8 @@ class ImportCounts(NamedTuple):
 class ImportEvents(NamedTuple):
     """The functions that an import calls, in the thread of its caller.
 
-    `progress` gets the last line that was read, every few thousand rows. `bad_line` gets the first `bad_lines_max`
-    rows that are skipped. `warning` gets what may be a mistake in the file, and `note` the inferred types of
-    columns and what becomes of the checkpoint.
+    `progress` gets the last line read, every few thousand rows. `bad_line` gets the first `bad_lines_max` skipped rows.
+    `warning` gets possible mistakes in the file, and `note` inferred column types and what becomes of the checkpoint.
     """
 
     progress: Callable[[int], object] = lambda _line: None
@@ -215,7 +214,6 @@ class ImportRun:
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
 
     def run(self, stop: ImportStop, *, resume: bool) -> ImportCounts:
-        """Run the import as `import_file` describes it."""
         if resume:
             if self._checkpoint is None:
                 raise InvalidOptions("--resume needs a regular file")
@@ -233,9 +231,9 @@ class ImportRun:
 
     def _load(self, records: Iterator[NewRecord | BadRow], stop: ImportStop) -> ImportPosition:
         bad = self._bad
-        rest: Iterator[NewRecord | BadRow] = dropwhile(lambda record: record.line <= self._start.line, records)
+        remaining: Iterator[NewRecord | BadRow] = dropwhile(lambda record: record.line <= self._start.line, records)
         if self._layout.number_rows:
-            rest = sparing_others(self._client, self._layout.prefix, rest, is_resumed=bool(self._start.line))
+            remaining = sparing_others(self._client, self._layout.prefix, remaining, is_resumed=bool(self._start.line))
         loader = Loader(
             client=self._client,
             leaders=self._leaders,
@@ -243,7 +241,7 @@ class ImportRun:
             on_complete=self._save,
             is_aborted=lambda: stop.requests > 1,
         )
-        with loader, stop.storing(rest) as until_stopped:
+        with loader, stop.storing(remaining) as until_stopped:
             line = load_records(until_stopped, loader, bad, self._events.progress)
             if loader.error or stop.requests or bad.fatal or bad.is_limit_reached:
                 raise self._stopped(loader, line, is_requested=bool(stop.requests) and not loader.error)

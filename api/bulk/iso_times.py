@@ -17,8 +17,8 @@ def date_text(days: int) -> str:
     >>> date_text(20_484), date_text(-719_163), date_text(3_000_000)
     ('2026-01-31', '0000-12-31', '+10183-09-21')
     """
-    cycles, rest = divmod(days, DAYS_PER_400_YEARS)
-    day = FIRST_DAY + timedelta(rest)
+    cycles, days_in_cycle = divmod(days, DAYS_PER_400_YEARS)
+    day = FIRST_DAY + timedelta(days_in_cycle)
     if not cycles:
         return day.isoformat()
     year = day.year + 400 * cycles
@@ -42,17 +42,17 @@ def timestamp_text(nanoseconds: int, zone: tzinfo | None) -> str:
     >>> timestamp_text(1, UTC), timestamp_text(-NS_PER_S, None)
     ('1970-01-01T00:00:00.000000001+00:00', '1969-12-31T23:59:59')
     """
-    microseconds, rest = divmod(nanoseconds, 1_000)
+    microseconds, extra_ns = divmod(nanoseconds, 1_000)
     try:
         moment = FIRST_MOMENT + timedelta(0, 0, microseconds)
         moment = moment.replace(tzinfo=None) if zone is None else moment.astimezone(zone)
     except OverflowError:  # outside of the years 1 to 9999, the time is given in UTC
         days, time = divmod(nanoseconds, S_PER_DAY * NS_PER_S)
         return f"{date_text(days)}T{time_text(time)}{'' if zone is None else '+00:00'}"
-    if not rest:
+    if not extra_ns:
         return moment.isoformat()
     text, end = moment.isoformat(timespec="microseconds"), len("1970-01-01T00:00:00.000000")
-    return f"{text[:end]}{rest:03}{text[end:]}"
+    return f"{text[:end]}{extra_ns:03}{text[end:]}"
 
 
 def duration_text(nanoseconds: int) -> str:

@@ -42,6 +42,7 @@ def json_rows(lines: TextLines) -> Iterator[Row | BadRow]:
         if is_line_based is None and len(text) <= LINE_CHARACTERS_MAX:
             continue
         if is_line_based is False:
+            # The blank lines between the two are restored, to keep the line numbers.
             start = head[0][1] + "\n" * (number - head[0][0] - 1) + text if len(head) > 1 else text
             yield from JsonValues(lines=lines, start=start, line=head[0][0]).rows()
             return

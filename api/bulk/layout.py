@@ -146,6 +146,7 @@ class FileLayout:
     @property
     def required_columns(self) -> list[Spellings]:
         """The columns that a header must have. In Parquet a path may lead into a column."""
+        # Each is a path, and the whole argument, which may itself name a column.
         paths = [(name, name) for name in (self.keys if self.is_table else EXPORT_FIELDS)]
         paths += [(IndexedField.parse(argument).path, argument) for argument in self.indexes]
         paths += [(column, column) for column, _, _ in map(ColumnType.parse, self.types)]

@@ -78,11 +78,10 @@ class ImportBatch:
 class Loader:
     """Stores records concurrently. The last of several records with the same key wins.
 
-    `leaders` are the leaders of all partitions. `on_rejected` is called for each record that the
-    cluster rejects as invalid or as a duplicate. `on_complete` is called with a line and a number of records, when all
-    up to that line are stored or rejected. `error` is the first with another cause; after it nothing more is sent. When
-    `is_aborted` returns True, the loader stops waiting for answers. After `wait_for_answers`, each line was either
-    counted in `stored`, rejected, or is listed in `not_stored` or (if its outcome is unknown) in `unknown`.
+    `leaders` are the leaders of all partitions. `on_rejected` gets each record that the cluster rejects as invalid or
+    as a duplicate. `on_complete` gets a line and a number of records, when all up to that line are stored or rejected.
+    `error` is the first with another cause; after it nothing more is sent. Once `is_aborted` returns True, no answer is
+    awaited. After `wait_for_answers`, each line is counted in `stored`, rejected, or in `not_stored` or `unknown`.
     """
 
     def __init__(
@@ -162,7 +161,6 @@ class Loader:
             self.not_stored += [record.line for record in batch.records]
 
     def wait_for_answers(self) -> None:
-        """Wait for the answers to all batches that were sent."""
         while self._in_flight and not self._is_aborted():
             self._collect_results()
         self.unknown += [record.line for batch in self._in_flight.values() for record in batch.records]
@@ -210,7 +208,7 @@ class BatchStore:
         self._unsent_error: RingholdError | None = None
 
     def store(self, records: Sequence[NewRecord], attempts: int = FAILURES_MAX) -> list[Result]:
-        """Returns the result of each record."""
+        """Returns each record's version or error. A part that was too slow is sent up to `attempts` times."""
         results: list[Result] = []
         while len(results) < len(records):
             with self._sizes.slot() as size:

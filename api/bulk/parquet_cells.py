@@ -159,4 +159,4 @@ def finer(coarse: Any, fine: Any) -> Any:
         return list(map(finer, coarse, fine))
     if isinstance(coarse, dict):
         return dict(map(finer, map(list, coarse.items()), map(list, fine.items())))
-    return fine if coarse.partition("T")[0] == fine.partition("T")[0] else coarse
+    return fine if coarse.partition("T")[0] == fine.partition("T")[0] else coarse  # another date is an overflow

@@ -55,8 +55,7 @@ class FileWithoutPages(io.RawIOBase):
 def check_descriptions(source: BinaryIO, metadata: Any, group: int) -> None:
     """Check the column metadata of a row group by preparing a read. Raises OSError if it is damaged.
 
-    pyarrow aborts the process if damaged metadata is asked for directly. It raises an error only when it prepares a
-    read.
+    pyarrow aborts the process if damaged metadata is asked for directly, and raises an error only in preparing a read.
     """
     pageless = FileWithoutPages(source.seek(0, io.SEEK_END))
     with suppress(PageRequested):
@@ -68,9 +67,10 @@ def rows_per_read(file: Any, number: int, source: BinaryIO, first_row: int) -> i
     """How many rows of the row group with this number to decode at a time. Raises RowError if even one is too many."""
     check_descriptions(source, file.metadata, number)
     group, rows = file.metadata.row_group(number), READ_ROWS_MAX
-    mean_bytes = worst_bytes = 0
+    mean_bytes = worst_bytes = 0  # per row: on average, and if each cell repeats the largest value
     for place in range(group.num_columns):
         column, described = group.column(place), file.schema.column(place)
+        # `cells` is the mean number of values in a row, rounded up.
         size, cells = column.total_uncompressed_size, -(-column.num_values // max(1, group.num_rows))
         cell_bytes = max(CELL_BYTES, described.length or 0)
         mean_bytes += size // max(1, group.num_rows) + cells * cell_bytes
@@ -122,6 +122,7 @@ def measure_lists(source: BinaryIO, metadata: Any, group: int, column: int, rows
 
 
 def fitting_rows(array: Any) -> int:
+    """The rows of an array that one read can take, found by halving it. 0 if a single row is too large."""
     if expanded_bytes(array) <= EXPANDED_BYTES_MAX:
         return READ_ROWS_MAX
     half = len(array) // 2

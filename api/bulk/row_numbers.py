@@ -43,10 +43,10 @@ def sparing_others(
     A row whose key is free is stored only if it still is, because another import may be running. If records with higher
     numbers exist, rows are held back until one of those records has turned out to come from this file.
     """
-    is_own = is_resumed
+    is_own = is_resumed  # whether the stored records are known to come from this file
     waiting: list[NewRecord | BadRow] = []
     waiting_bytes = 0
-    other: bytes | None = None
+    higher_key: bytes | None = None
     for row, present in _beside_stored(client, prefix, rows):
         free_or_same = row
         if isinstance(row, NewRecord) and present is not None and present.key == row.key:
@@ -56,16 +56,16 @@ def sparing_others(
             is_own = True
         elif isinstance(row, NewRecord):
             free_or_same = replace(row, if_absent=True)
-            if other is None and present is not None and _NUMBER.fullmatch(present.key, len(prefix)):
-                other = present.key
+            if higher_key is None and present is not None and _NUMBER.fullmatch(present.key, len(prefix)):
+                higher_key = present.key
         waiting.append(free_or_same)
-        if is_own or other is None:
+        if is_own or higher_key is None:
             yield from waiting
             waiting.clear()
         elif (waiting_bytes := waiting_bytes + ROW_BYTES + getattr(row, "size", 0)) > WAITING_BYTES_MAX:
             break
-    if waiting and other is not None:
-        raise RowError(f"the record {format_key(other)} may be a row of another file: {REMEDY}")
+    if waiting and higher_key is not None:
+        raise RowError(f"the record {format_key(higher_key)} may be a row of another file: {REMEDY}")
 
 
 def _beside_stored(

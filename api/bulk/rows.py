@@ -51,8 +51,6 @@ class BadRow:
 
 @dataclass(slots=True)
 class NewRecord:
-    """A record to store, made from the row at `line`."""
-
     line: int
     key: bytes
     value: bytes
@@ -70,10 +68,7 @@ class NewRecord:
 
 
 class ImportWarnings:
-    """Passes on what may be a mistake in a file that can be imported, once for each topic.
-
-    `note` gets what the import has decided by itself.
-    """
+    """Passes on possible mistakes in a file, once for each topic. `note` gets what the import has decided itself."""
 
     def __init__(self, show: Callable[[str], object], note: Callable[[str], object] = lambda _text: None) -> None:
         self.note = note

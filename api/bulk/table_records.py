@@ -123,7 +123,7 @@ class TableRecords:
             argument, path, _ = index.field
             if not index.has_values:
                 text = f"no row has a value for {path!r}{similar_name_text(path, row.fields)}, so it is not indexed"
-            elif argument == path and (index.has_numbers or not index.has_words):
+            elif argument == path and (index.has_numbers or not index.has_words):  # no type was given
                 text = (
                     f"the numbers in {path!r} are indexed as text, in which 100 is before 25; for ranges use "
                     f"--index {path}:number, otherwise {path}:text"

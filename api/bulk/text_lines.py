@@ -46,7 +46,7 @@ class TextLines:
         try:
             while text := self._text.readline(LINE_CHARACTERS_MAX + 1):
                 yield text.removeprefix(BYTE_ORDER_MARK) if len(text) <= LINE_CHARACTERS_MAX else text
-                while len(text) > LINE_CHARACTERS_MAX and text[-1] not in LINE_ENDS:
+                while len(text) > LINE_CHARACTERS_MAX and text[-1] not in LINE_ENDS:  # skips the rest of a cut line
                     text = self._text.readline(LINE_CHARACTERS_MAX + 1)
         except UnicodeError as error:
             raise self._undecodable(error) from error

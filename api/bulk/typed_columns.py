@@ -57,8 +57,8 @@ class TypedColumns:
         self._types = {each.column: each for each in map(ColumnType.parse, layout.types)}
         self._inferred: set[str] = set()
         self._with_thousands_commas: set[str] = set()
-        self._with_fractions: set[str] = set()
-        self._maybe_thousands: dict[str, str] = {}
+        self._with_fractions: set[str] = set()  # the columns in which a dot was surely a decimal point
+        self._maybe_thousands: dict[str, str] = {}  # by column, its first cell like 1.234
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:

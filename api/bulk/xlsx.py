@@ -96,7 +96,7 @@ def inspect_archive(source: BinaryIO) -> bool:
         for entry in map(copy, archive.infolist()):
             if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
                 raise RowError("the file is not compressed as a workbook is")
-            entry.file_size, tail = bytes_left + 2 * MIB, b""
+            entry.file_size, tail = bytes_left + 2 * MIB, b""  # zipfile would stop at the stated size
             with archive.open(entry) as part:
                 while piece := part.read(MIB):
                     bytes_left, tags_left = bytes_left - len(piece), tags_left - piece.count(b"<")
@@ -166,7 +166,7 @@ def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[Shee
             uncalculated = [
                 cell.coordinate
                 for cell, formula in zip(cells, written, strict=False)
-                if formula.data_type == "f" and cell.value is None and cell.data_type == "n"
+                if formula.data_type == "f" and cell.value is None and cell.data_type == "n"  # f: formula; n: number
             ]
             if values or uncalculated:
                 yield number, values, uncalculated[0] if uncalculated else ""

@@ -81,7 +81,7 @@ def change_line(form: OutputFormat, change: Change, token: bytes) -> bytes:
 def parse_watch_token(text: str) -> bytes:
     """Parse and check a watch token. Raises InvalidRequest."""
     token = parse_token(text, Reason.BAD_WATCH_TOKEN)
-    decode_watch_token(token)  # an empty token would start a new watch, and miss changes
+    decode_watch_token(token)  # raises also for an empty token, which would start a new watch and miss changes
     return token
 
 

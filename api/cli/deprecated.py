@@ -1,7 +1,4 @@
-"""The old names of commands and keys of JSON output, which lead to the present ones.
-
-See docs/reference/deprecated.md.
-"""
+"""Maps the old names of commands and of JSON keys to the present ones. See docs/reference/deprecated.md."""
 
 from collections.abc import Mapping
 from typing import Any, TypeAlias

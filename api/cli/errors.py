@@ -119,7 +119,6 @@ def shell_quote(argument: bytes) -> str:
 
 
 def cannot_read(path: str, error: OSError) -> CommandFailed:
-    """The error to raise if a file can't be read."""
     return CommandFailed(f"can't read {path}: {error.strerror or error}")
 
 
@@ -133,7 +132,6 @@ def report_failure(error: RingholdError | CommandFailed) -> ExitCode:
 
 
 def print_error(message: str) -> None:
-    """Print one line to stderr, after `ringhold: `."""
     print_note(f"ringhold: {' '.join(message.split())}")
 
 

@@ -85,17 +85,17 @@ def parse_terms(
     """Name, sign and value of each argument of `--OPTION` and `--typed-OPTION`. `signs` is a regular expression."""
     parsed: list[tuple[str, str, IndexValue]] = []
     for term in terms:
-        name, *rest = re.split(f"({signs})", term, maxsplit=1)
-        if not name or not rest:
+        name, *sign_and_text = re.split(f"({signs})", term, maxsplit=1)
+        if not name or not sign_and_text:
             raise UsageError(f"--{option}: {term!r} is not of the form NAME=VALUE")
-        parsed.append((name, rest[0], UntypedText(os.fsencode(rest[1]))))
+        parsed.append((name, sign_and_text[0], UntypedText(os.fsencode(sign_and_text[1]))))
     for term in typed_terms:
-        name, *rest = re.split(f"({signs})", term, maxsplit=1)
-        kind, colon, value = rest[1].partition(":") if rest else ("", "", "")
+        name, *sign_and_text = re.split(f"({signs})", term, maxsplit=1)
+        kind, colon, value = sign_and_text[1].partition(":") if sign_and_text else ("", "", "")
         if not name or not colon or kind not in tuple(TypeName):
             form = f"NAME=TYPE:VALUE, with a TYPE of {', '.join(TypeName)}"
             raise UsageError(f"--typed-{option}: {term!r} is not of the form {form}")
-        parsed.append((name, rest[0], parse_index_value(TypeName(kind), value)))
+        parsed.append((name, sign_and_text[0], parse_index_value(TypeName(kind), value)))
     return parsed
 
 

@@ -48,10 +48,7 @@ class ClientOptions(NamedTuple):
     directory: LocalDirectory | None = None
 
     def connection(self) -> "ConnectionSettings":
-        """How to connect. Raises InvalidRequest.
-
-        The token is never an option, because other users of the machine can see those.
-        """
+        """How to connect. The token is never an option, which other users could see. Raises InvalidRequest."""
         from ..client._transport.contexts import ConnectionSettings, connection_settings
 
         if self.directory is not None:
@@ -104,7 +101,6 @@ class ClientOptions(NamedTuple):
         return self._replace(**typed, shell_client=None if "timeout_s" in typed else self.shell_client)
 
     def show(self, view: OutputView) -> None:
-        """Print the result of the command to stdout."""
         show(self.output, view)
 
 

@@ -48,7 +48,6 @@ def number_view(number: int, sentence: str, fields: Json) -> OutputView:
 
 
 def show(form: OutputFormat, view: OutputView) -> None:
-    """Print a result to stdout."""
     match form:
         case OutputFormat.TABLE:
             show_table(view.table())
@@ -87,7 +86,6 @@ def write_stdout(text: bytes) -> None:
 
 
 def console(*, stderr: bool = False) -> "Console":
-    """A Rich console for stdout or stderr."""
     from rich.console import Console
 
     screen = Console(stderr=stderr)
@@ -169,7 +167,6 @@ def styled(text: str, style: str = "") -> "Text":
 
 
 def stacked(*parts: "RenderableType") -> "RenderableType":
-    """The parts below each other."""
     from rich.console import Group
 
     return Group(*parts)
@@ -187,7 +184,6 @@ def borderless_table(*columns: str, figures: Iterable[str] = ()) -> "Table":
 
 
 def field_table(fields: Iterable[tuple[str, str]]) -> "Table":
-    """One row for each name and its value."""
     from rich.table import Table
 
     table = Table.grid(padding=(0, 2))

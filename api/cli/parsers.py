@@ -77,13 +77,13 @@ class CommandGroup(TyperGroup):
     """Passes the common options to the subcommand, before the subcommand's own options, which take precedence."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        name, command, rest = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
+        name, command, own = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
         if command is not None:
             prepare_help(command, ctx)
         shared = [
             f"{flags_of(each)[0]}={ctx.params[each]}" for each in SHARED_OPTIONS if ctx.params.get(each) is not None
         ]
-        return name, command, [*shared, *rest]
+        return name, command, [*shared, *own]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         prepare_help(self, ctx)
@@ -118,13 +118,13 @@ def split_arguments(command: Any, words: Sequence[str]) -> SplitArguments:
     }
     options: list[str] = []
     positional: list[str] = []
-    option, missing, rest = None, 0, iter(words)
-    for word in rest:
+    option, missing, remaining = None, 0, iter(words)
+    for word in remaining:
         if missing:
             options.append(word)
             missing -= 1
         elif word == "--":
-            positional += rest
+            positional += remaining
         elif re.match(r"-[^0-9]", word):
             options.append(word)
             name, sign, _ = word.partition("=")

@@ -31,8 +31,8 @@ class ScrubReport:
     records: int = 0
     bytes: int = 0
     seconds: float = 0.0
-    uncounted: int = 0
-    uncompared: int = 0
+    uncounted: int = 0  # groups that were not counted
+    uncompared: int = 0  # groups whose unique indexes were not checked
     replicas_uncompared: int = 0
     comparison_failing_s: float = 0.0
     damage: list[Damage] = field(default_factory=list)
@@ -45,7 +45,6 @@ class ScrubReport:
 
 
 def scrub_node(options: ClientOptions, address: str, name: str, rate: int, *, rebuild: bool = False) -> ScrubReport:
-    """Scrub a node and return the report, which contains the error if the scrub failed."""
     settings = options.connection()
     report, tls = ScrubReport(name or address), ClientTls.load(settings.tls or False)
     with (

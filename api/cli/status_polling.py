@@ -56,7 +56,6 @@ def statuses_until_settled(client: "Client") -> "Iterator[ClusterStatus]":
 
 
 def poll_status(client: "Client") -> "Iterator[ClusterStatus]":
-    """Yield a status every POLL_INTERVAL_S, without end."""
     began_at = answered_at = time.monotonic()
     while True:
         try:

@@ -1,7 +1,4 @@
-"""Output for a terminal whose encoding is not UTF-8. JSON and plain output are always UTF-8.
-
-See docs/reference/cli.md.
-"""
+"""Output for a terminal that is not UTF-8. JSON and plain output are always UTF-8. See docs/reference/cli.md."""
 
 import codecs
 import io

@@ -144,6 +144,7 @@ def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operatio
     if verb is None:
         raise UsageError(f"expected one of {', '.join(verbs)}")
     arguments, options = split_options(words[1:])
+    # The usage is parsed like a line: once without its brackets, and once up to the first of them.
     all_arguments, all_options = split_options(re.sub(r"[][]", "", verb.usage).split()[1:])
     required_arguments, required_options = split_options(verb.usage.partition("[")[0].split()[1:])
     if options.keys() - all_options or any(value for name in SWITCHES for value in options.get(name, ())):
@@ -162,13 +163,13 @@ def split_options(words: Sequence[str]) -> tuple[list[str], dict[str, list[str]]
     """
     arguments: list[str] = []
     options: dict[str, list[str]] = {}
-    rest = iter(words)
-    for word in rest:
+    remaining = iter(words)
+    for word in remaining:
         if word == "--":
-            arguments += rest
+            arguments += remaining
         elif word.startswith("--"):
             name, sign, value = word.partition("=")
-            options.setdefault(name, []).append(value if sign or name in SWITCHES else next(rest, ""))
+            options.setdefault(name, []).append(value if sign or name in SWITCHES else next(remaining, ""))
         else:
             arguments.append(word)
     return arguments, options

@@ -1,4 +1,7 @@
-"""The methods by which Celery stores results, groups and chords. Celery's own serializers convert the values."""
+"""The methods by which Celery stores results, groups and chords. Celery's own serializers convert the values.
+
+A *chord* runs its *body* task once all tasks of its *header* have returned. Each returned result is a *part*.
+"""
 
 import logging
 import operator

@@ -56,7 +56,7 @@ class ChordRecords:
         self._ttl = ttl
         self._base = prefix + f"{{{quote(str(group_id), safe='')}}}/".encode()
         self._state = self._base + b"state"
-        self._all_of_parts = self._base + b"part"
+        self._all_of_parts = self._base + b"part"  # covers part/, part-chunks/ and part-added/
         self._parts = self._base + b"part/"
         self._chunks = Chunks(client, self._base + b"part-chunks/")
         self._added = self._base + b"part-added/"

@@ -39,8 +39,6 @@ class ChunksMissing(BackendError):  # type: ignore[misc]  # Celery has no types
 
 
 class Chunks:
-    """The chunks whose keys begin with `prefix`."""
-
     def __init__(self, client: Client, prefix: bytes) -> None:
         self._client = client
         self._prefix = prefix

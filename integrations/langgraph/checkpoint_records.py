@@ -39,8 +39,6 @@ SORTED_KEYS_MAX = 100_000
 
 
 class Address(msgspec.Struct, frozen=True):
-    """Names a checkpoint."""
-
     thread: str
     namespace: str
     id: str
@@ -151,7 +149,7 @@ class CheckpointRecords:
         while parent is not None and parent not in seen:
             saved = next(earlier, None)
             if saved is None or saved.head.address.id != parent:
-                earlier = self.newest_first(thread, namespace, before=parent + "\0")
+                earlier = self.newest_first(thread, namespace, before=parent + "\0")  # includes the parent
                 saved = next(earlier, None)
             if saved is None or saved.head.address.id != parent:
                 return

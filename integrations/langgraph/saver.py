@@ -111,6 +111,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
 
         def merged(content: bytes | None) -> bytes:
             old = {} if content is None else msgspec.msgpack.decode(content, type=TaskWrites)
+            # LangGraph gives errors and interrupts negative numbers.
             accepted = {n: write for n, write in new.items() if n < 0 or n not in old}
             return msgspec.msgpack.encode(old | accepted, enc_hook=plain_value)
 

@@ -36,7 +36,7 @@ COMMITS_PER_HOLD = 3
 
 @dataclass(frozen=True, slots=True)
 class WantedSnapshot:
-    """A request for a snapshot, or for a restore point if `kept_from` has a journal interval for each group.
+    """A request for a snapshot, or for a restore point if `kept_from` has each group's first needed journal interval.
 
     For a restore point, `id` is the journal's. Otherwise it is the request's, to which each attempt adds random bytes.
     """
@@ -86,7 +86,7 @@ class SnapshotCoordinator:
         try:
             while True:
                 instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
-                led = await self._find_leaders(instant, wanted, deadline)
+                led = await self._find_leaders(instant, wanted, deadline)  # the groups that each node leads
                 if failures or self._lacks_time(deadline):
                     await self._measure_commits(instant, led, deadline)
                 if self._lacks_time(deadline):  # a hold would delay writes in vain
@@ -116,7 +116,6 @@ class SnapshotCoordinator:
         await self.log_everywhere(BackupCommand(instant=instant, end=True), deadline)
 
     async def log_everywhere(self, command: BackupCommand, deadline: float) -> list[BackupReply]:
-        """Log a command in all partitions, and return their answers."""
         ask = self._peers.ask_leader
         answers = await for_groups(self.partitions, lambda group: ask(group, command.instant, deadline, command))
         return [reply for _, reply in answers.values()]
@@ -170,6 +169,7 @@ class SnapshotCoordinator:
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Hold all groups, and return each node's answer. If one fails, the others are released. Raises PEER_ERRORS."""
         holds: dict[str, HoldReply] = {}
+        # Names the holds for their renewal; 0 if they are too short to need one.
         attempt = self._context.rng.getrandbits(63) if stretch > UNRENEWED_STRETCH_MAX else 0
         failed = asyncio.Event()
 

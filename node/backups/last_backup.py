@@ -74,6 +74,7 @@ def reported_points(descriptions: Collection[DescribeReply]) -> ContinuousBackup
     except DecodeError:
         return None  # as in `newest_backup`
     sizes = sum((Counter(dict(each.journal_bytes)) for each in descriptions), Counter[str]())
+    # Journals of no named slot belong to the unnamed one.
     without_name = sizes.total() - sum(sizes[journal] for journal in {each.journal for each in points.slots})
     for slot in points.slots:
         slot.bytes = min(NUMBER_MAX, sizes[slot.journal] if slot.journal else without_name)

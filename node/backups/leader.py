@@ -1,7 +1,8 @@
 """What the leader of a group does for backups: it holds the group, logs markers and other commands, and answers.
 
-A *hold* delays a group's writes, and a *marker* is the log entry at which the group keeps a snapshot; see
-coordinator.py. The methods serve requests from any node, this one included, and raise the errors of router/failures.py.
+For a snapshot (an `instant`), `hold` logs an empty *barrier* command and queues all later writes. When every group is
+held, `release` logs a *marker*, at which the group keeps the snapshot or ends a restore point, and then those writes.
+The methods serve requests from any node, this one included, and raise the errors of router/failures.py.
 """
 
 import asyncio
@@ -57,8 +58,6 @@ AWAITED_S_MAX = 120.0
 
 
 class BackupLeader:
-    """Serves the groups that this node leads."""
-
     def __init__(self, context: NodeContext, replication: Replication) -> None:
         self.hold_s_max = HOLD_S_MAX * context.settings.timeout_factor
         self._context = context
@@ -71,7 +70,7 @@ class BackupLeader:
     async def hold(self, sent: Request) -> Reply:
         """Hold groups, and return when they have applied every command that came before."""
         unrenewed_s_max = self.hold_s_max * UNRENEWED_STRETCH_MAX
-        if sent.hold.attempt and not sent.hold.groups:
+        if sent.hold.attempt and not sent.hold.groups:  # a renewal
             self._holds.renew(sent.hold.attempt, unrenewed_s_max)
             return Reply(hold=HoldReply())
         groups, number = sent.hold.groups, self._context.rng.getrandbits(63)
@@ -104,9 +103,9 @@ class BackupLeader:
         rules = AccessRules()
         reply = ReleaseReply(has_ready_ids=True)
         marked = request.groups if request.lease_ms else ()
-        kept_from = dict(zip(request.groups, request.kept_from, strict=False))
+        kept_from = dict(zip(request.groups, request.kept_from, strict=False))  # empty unless for a restore point
         partitions: dict[int, PartitionAtInstant] = {}
-        outlines: set[Outline] = set()
+        outlines: set[Outline] = set()  # the states of the indexes in each partition
         try:
             committed = committed_by_group(request.committed)
             for group in marked:
@@ -134,9 +133,9 @@ class BackupLeader:
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
                 held = len(hold.commands)
                 markers.append(self._propose(group, command))
-                if len(hold.commands) == held:
+                if len(hold.commands) == held:  # the hold has not queued it
                     raise RequestLost("the marker of another hold is pending")
-                self._holds.release(group, request.number, last_first=True)
+                self._holds.release(group, request.number, last_first=True)  # the marker overtakes the held writes
             async with answered_within(sent.timeout_ms / 1000):
                 outcomes = dict(zip(marked, await asyncio.gather(*markers), strict=True))
         finally:
@@ -175,7 +174,7 @@ class BackupLeader:
                 reply.first_interval = journal.first
                 reply.current_interval = journal.current
         else:
-            now = self._context.clock.now()
+            now = self._context.clock.now()  # the system group notes that a reader wants the standby to pause
             if request.HasField("wants_whole_point_ms"):
                 self._whole_point_awaited_until = now + min(request.wants_whole_point_ms / 1000, AWAITED_S_MAX)
             reply.is_whole_point_awaited = now < self._whole_point_awaited_until
@@ -293,7 +292,7 @@ def abandon(outcomes: Sequence["asyncio.Future[Applied]"]) -> None:
     """Stop waiting for commands. Their errors do not matter after the first one."""
     for outcome in outcomes:
         if not outcome.cancel() and not outcome.cancelled():
-            outcome.exception()
+            outcome.exception()  # retrieves it, or asyncio would log it
 
 
 def access_change(rules: AccessRules) -> ChangeAccessRequest:

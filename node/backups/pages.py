@@ -53,10 +53,7 @@ class BackupPageReader:
         return Reply(instant_page=InstantPageReply(page=(await self.read(request, interval)).SerializeToString()))
 
     async def read(self, request: ReadInstantRequest, interval: int | None = None) -> ReadInstantResponse:
-        """A page of the snapshot, or of an interval of its journal.
-
-        Raises NotLeader if the replica does not keep it: only a leader can tell that it is lost.
-        """
+        """A page of a snapshot or journal interval. Raises NotLeader without it: only a leader knows it is lost."""
         throttle = self._throttle if interval is None else self._journal_throttle
         if self._readers >= READERS_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many backup pages are being read", {"retry_after_ms": "250"})

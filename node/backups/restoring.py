@@ -31,8 +31,6 @@ def check_restored_batch(request: RestoreRecordsRequest, limits: Limits) -> None
 
 
 class Restoring:
-    """Serves RestoreRecords."""
-
     def __init__(self, *, submitter: Submitter, limits: Limits, rng: Random) -> None:
         self._submitter = submitter
         self._limits = limits
@@ -50,7 +48,7 @@ class Restoring:
             if (key := record.key) in keys:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the batch has the key {format_key(key)} twice")
             keys.add(key)
-            if request.standby_step and not record.version:
+            if request.standby_step and not record.version:  # only a standby gets deletions, as the version 0
                 self._limits.check_key(key)
                 operation = encode_delete(key)
             else:
@@ -87,6 +85,7 @@ class Restoring:
         return StoredRecord(value, version, create_version, entries, checked_ttl(record.ttl_ms))
 
     def _command(self, part: Sequence[Restored], owner: bytes | None, standby_step: int) -> Command:
+        # A standby's command begins with its fencing token, and is refused if the mode has changed since.
         operations = [encode_standby_step(part[0][0].key, standby_step)] if standby_step else []
         operations += [operation for _, operation in part]
         return Command(self._rng.randbytes(REQUEST_ID_BYTES), 0, b"".join(operations), len(operations), owner=owner)
@@ -101,7 +100,7 @@ def count_results(
 ) -> None:
     """Add a command's results to `response`. Raises RingholdError if it was not applied, or no restore was prepared."""
     restored = 0
-    results = applied_outcome(applied, command.operation_count).results[-len(part) :]
+    results = applied_outcome(applied, command.operation_count).results[-len(part) :]  # without that of the step
     for (record, _), result in zip(part, results, strict=True):
         if result.refusal == CONDITION_NOT_MET:
             response.conflicts += 1

@@ -214,7 +214,7 @@ class BackupService:
         if self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).feature_level >= SLOTS_LEVEL and is_named:
             command = BackupCommand(slot=slot)
         else:
-            command = BackupCommand(last_point_ms=request.created_ms)
+            command = BackupCommand(last_point_ms=request.created_ms)  # the unnamed slot
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, command)
         return pb2.RecordPointResponse()
 
@@ -311,6 +311,7 @@ class ClusterModes:
         """Change the mode everywhere, and return the number of records without a TTL."""
         wanted.DiscardUnknownFields()
         mode = GroupMode.FromString(wanted.SerializeToString())
+        # The system group stores a standby's whole position, and each partition only the brief one.
         brief, mode.brief_position = mode.brief_position, b""
         mode.stops_expiry &= mode.kind == GroupMode.KIND_STANDBY and topology.feature_level >= SLOTS_LEVEL
         if not is_valid_mode(mode) or len(mode.request_id) != REQUEST_BYTES or len(brief) > BRIEF_POSITION_BYTES_MAX:

@@ -29,10 +29,10 @@ def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[Unf
             continue
         start = row_key(group, POSITION_PREFIX)
         with suppress(Damaged, ValueError):  # the scrub reports a damaged row, and the status must answer all the same
-            for place, stored in engine.scan(start, prefix_end(start), limit=rows_left, bytes_max=bytes_left):
+            for stored_key, stored in engine.scan(start, prefix_end(start), limit=rows_left, bytes_max=bytes_left):
                 rows_left -= 1
                 bytes_left -= len(stored)
-                key = POSITION_PREFIX + place.removeprefix(start)
+                key = POSITION_PREFIX + stored_key.removeprefix(start)
                 if position := position_in(key, decode_row(verify_checksum(stored)).value):
                     description = f"{position.describe()} (position {key.decode()})"
                     yield UnfinishedRestore(description=description, makes_copies=bool(position.to_prefix))

@@ -1,6 +1,7 @@
 """Reads the changes that lead to a restore point, many files at a time, and checks that each point fits the next.
 
-A *marker* is a number that orders the snapshots of one cluster. A *series* is a directory of restore points.
+A *marker* is a number that orders the snapshots of one cluster. A restore point has the changes from its marker
+`since` to its `marker`. A *series* is a directory of restore points, and may have their net effect as *merged* changes.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -26,20 +27,17 @@ class AddedPoints(NamedTuple):
 
 
 def changes_since(destination: BackupDestination, last: BackupPoint, name: str, marker: int, spool: Spool) -> None:
-    """Add the changes from the restore point with this name and marker up to `last`. Raises BackupError.
-
-    The marker alone would also fit a point of another history.
-    """
+    """Add the changes after the restore point `name` up to `last`. Its marker alone could fit another history too."""
     if ChangesReader(destination, {}).add(last, marker, spool).first.previous != name:
         raise BackupDamaged(f"{last.name} does not continue {name}")
 
 
 class ChangesReader:
-    """Reads changes into a spool, reusing the listings of the `known` series. Its methods raise BackupError."""
+    """Reads changes into a spool, newest first so that a key's newest record stays. Its methods raise BackupError."""
 
     def __init__(self, destination: BackupDestination, known: Mapping[str, Series]) -> None:
         self._destination = destination
-        self._known = known
+        self._known = known  # the series whose listings can be reused
 
     def add(self, last: BackupPoint, marker: int, spool: Spool) -> AddedPoints:
         """Add all changes from the snapshot at `marker` up to `last`, series by series, the newest first."""

@@ -20,8 +20,7 @@ class AccessPlan(NamedTuple):
 def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, caller: str) -> AccessPlan:
     """Plan how everything that was `copied` follows the source, except for `caller`, who must not be locked out.
 
-    Two different users or roles of one name are not merged, because the tokens of one would get the other's
-    permissions.
+    Different users or roles of one name are not merged, because the tokens of one would get the other's permissions.
     """
     if source.users and not caller:
         problem = "the source has users, which are not copied until the standby has an administrator of its own"
@@ -29,6 +28,7 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     roles = {each.name: each for each in present.roles}
     users = {each.name: {*each.roles} for each in present.users}
     tokens = {each.id: (each.user, each.expires_at_ms, each.description) for each in present.tokens}
+    # A role or user is wanted if it was copied before, is new here, or is the same on both sides.
     changeable_users = copied.users - {caller}
 
     wanted_roles = [each for each in source.roles if each.name in copied.roles or roles.get(each.name, each) == each]

@@ -43,7 +43,7 @@ class CopiedIndexes:
         self._client = client
         self._call = retrier.call
         self._note = note
-        self._while_in_charge = while_in_charge
+        self._while_in_charge = while_in_charge  # runs a change, or raises if another process has taken over
         self._failed: dict[ArchivedIndex, str] = {}
         """Why each failed index has failed. A process builds it only once, or the standby would do little else."""
 

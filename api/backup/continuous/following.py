@@ -1,8 +1,9 @@
 """The archiver: takes a restore point from time to time, and stores the records that have changed since the last one.
 
 A *base* backup starts a *journal*, in which each partition keeps its changed records. Each restore point ends an
-*interval* of the journal. If the journal is lost, there is a *gap*, and a new base is made. The archiver keeps nothing
-but its files, so any process on any machine can continue. See docs/internals/backup.md.
+*interval* of the journal. If the journal is lost, there is a *gap*, and a new base is made. A *marker* is a number that
+orders snapshots, and a *series* is a directory of restore points with a *head* file. The archiver keeps nothing but its
+files, so any process on any machine can continue. See docs/internals/backup.md.
 """
 
 import dataclasses
@@ -119,7 +120,7 @@ def follow_cluster(
         raise InvalidBackupOptions("--every is at least 100ms, and at most half of --lag-max")
     stop = stop or Event()
     archiver = Archiver(client=client, destination=destination, options=options, events=events or BackupEvents())
-    frozen_step = 0
+    frozen_step = 0  # the number of the mode change that has frozen the cluster; 0 while it is not frozen
     switch_ends_at = 0.0
     while not stop.is_set():
         began = time.monotonic()
@@ -251,7 +252,7 @@ class Archiver:
     def _can_be_restored(self, point: BackupPoint) -> bool:
         """Check once per series that no earlier file is lost, which would spoil all points until the next backup."""
         name = PointId.parse(point.name)
-        if name.number or point.previous is None:
+        if name.number or point.previous is None:  # not the first of its series, or directly after its base
             return True
         reader = TimelineReader(self._destination)
         reader.list_files([PointId.parse(point.previous).series])

@@ -40,11 +40,10 @@ class FrozenPoint(int):
 def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> FrozenPoint:
     """Make the cluster read-only, and wait until its archiver has stored every acknowledged write.
 
-    The returned restore point also contains the current indexes, users and quotas. Raises BackupError and
-    RingholdError.
+    The returned restore point also has the current indexes, users and quotas. Raises BackupError and RingholdError.
     """
     mode = mode_unless_standby(client)
-    # A repetition keeps the step, by which going back knows that the cluster has taken no write since.
+    # A repetition keeps the mode's step (its change counter), which proves to a move back that no write came since.
     is_repeated = mode.kind == ClusterMode.KIND_FROZEN
     frozen = mode if is_repeated else next_mode(mode, ClusterMode.KIND_FROZEN)
     cluster_id = client.admin.topology().cluster_id

@@ -44,8 +44,7 @@ def keep_standby(
 ) -> None:
     """Apply each new restore point to the cluster until it is promoted or `stop` is set.
 
-    The cluster remains a standby until it is promoted. Waits indefinitely while it is unavailable. Raises BackupError
-    and RingholdError.
+    It stays a standby until it is promoted. Outages are waited out indefinitely. Raises BackupError and RingholdError.
     """
     options = options or RestoreOptions()
     events = events or BackupEvents()
@@ -60,6 +59,7 @@ def keep_standby(
         events.note(f"the standby has the state of {time_text(point.created_ms)}, and follows {destination}")
         while not stop.is_set() and is_still_in_charge(client, standby, retrier, stop):
             if (newest := newest_point_after(destination, point.name)) is None:
+                # A local directory is cheap to list, so it is polled at least four times per restore point.
                 stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
             elif not standby.has(point := newest.read()):
                 standby.apply(point, standby.read_changes(destination, point))
@@ -74,7 +74,7 @@ def keep_standby(
 
 
 def is_still_in_charge(client: Client, standby: Standby, retrier: Retrier, stop: Event) -> bool:
-    """Whether this process is still in charge. It first waits while a backup or an export takes its snapshot."""
+    """Whether no other process has changed the mode. It first waits while a backup or an export takes its snapshot."""
     give_up_at = time.monotonic() + BEGIN_TIMEOUT_S
     while (state := retrier.call(client.admin.backups.state)).mode.step == standby.mode.step:
         if not state.is_whole_point_awaited or time.monotonic() >= give_up_at or stop.wait(MODE_POLL_S):
@@ -157,7 +157,7 @@ def initial_position(
         caller = client.whoami().user
         if move and move.with_users and caller and point.access.users:
             return position.with_access(all_as_copied(client.admin.list_access(), caller))
-        missing_access(client, point.access, caller)
+        missing_access(client, point.access, caller)  # raises RestoreRefused if the users can't be added
         note_own_access(client, point.access, events.note)
     return position
 

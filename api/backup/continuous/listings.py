@@ -1,7 +1,7 @@
 """Lists the backups and series of a destination, from which timeline.py computes what can be restored.
 
-A month of restore points has too many files to list. So only the *head* file of each series is read at first, and a
-series is listed when a question depends on it.
+A *series* is a directory of restore points, and a month of them has too many files to list. So only the *head* file of
+each series, which names the point before it, is read at first. A series is listed when a question depends on it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,14 +22,13 @@ from .timeline import Base, ChosenState, Listing, Series, Timeline, timeline_of
 class TimelineReader:
     """Keeps the `timeline` of a destination, which gets more exact as series are listed. Raises BackupError.
 
-    It starts from the given `backups` or all manifests, all heads, and the files of each series that no other
-    continues.
+    It starts from the given `backups` or all manifests, all heads, and the files of each series that none continues.
     """
 
     def __init__(self, destination: BackupDestination, backups: Sequence[BackupManifest] | None = None) -> None:
         self.destination = destination
         self.series = {each.id: each for each in parallel_map(self._unlisted, series_ids(destination))}
-        while self._list(self._ends()):
+        while self._list(self._ends()):  # a series that turns out to be empty makes its predecessor an end
             pass
         if backups is None:  # after the series, so that none is seen without its base
             backups = list(filter(None, parallel_map(readable_manifest, destination.backups())))

@@ -1,7 +1,8 @@
 """Reads and builds the cluster mode (normal, frozen or standby) on the client side.
 
 Each change of the mode raises its *step*. A standby also stores its progress there, as a *position* that is opaque to
-the nodes. Every partition keeps a *brief* position, which survives the loss of the system group.
+the nodes. Every partition keeps a *brief* position, which survives the loss of the system group. A *marker* is a number
+that orders the source's restore points.
 """
 
 import secrets
@@ -20,7 +21,7 @@ from .points import BackupPoint, PlannedMove
 
 
 class WholePoint(msgspec.Struct, frozen=True):
-    """A restore point that a standby has applied completely. See BackupPoint; `lasting` is the sum of its segments."""
+    """A restore point that a standby has applied completely. `lasting` counts its records without a TTL."""
 
     name: str
     journal: bytes
@@ -140,7 +141,7 @@ def position_of(mode: ClusterMode) -> StandbyPosition | None:
     if not mode.position:
         return UNKNOWN_POSITION if mode.kind == ClusterMode.KIND_STANDBY else None
     position = decode_position(mode.position)
-    if mode.brief_position:
+    if mode.brief_position:  # only after `ringhold recover`, when the full position may be outdated
         return decode_position(mode.brief_position).with_access(position.access).with_quotas(position.quotas)
     return position
 

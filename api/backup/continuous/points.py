@@ -78,7 +78,7 @@ class SeriesHead(msgspec.Struct, frozen=True):
     previous: PointName | None
     since: Amount
     witnessed: tuple[bytes, ...] | None = None
-    """The tags of the snapshots after `since` that all partitions remember. 0.3.0 omits the fields from here on."""
+    """The random tags of the snapshots after `since` that all partitions know. 0.3.0 omits this and later fields."""
     key_id: bytes = b""
     steps_back: bool = False
     """Whether the time of the first restore point is before that of `previous`."""

@@ -1,4 +1,10 @@
-"""Makes a standby a normal cluster, at a completely applied restore point: `ringhold backup promote`."""
+"""Makes a standby a normal cluster, at a completely applied restore point: `ringhold backup promote`.
+
+1. Plan: choose the *target* restore point and read its files, while `restore --follow` may still run.
+2. Take over: save the standby's position as promoting. That raises the mode's *step*, which stops other processes.
+3. Apply the target. If that fails, the position is saved as no longer promoting, and the cluster stays a standby.
+4. Finish: change the mode to normal, and wait for the indexes.
+"""
 
 import time
 from collections.abc import Iterator
@@ -69,7 +75,8 @@ def promote_standby(
     standby = take_over(planner, must_be_whole=destination is None and not force)
     try:
         with given_up_on_error(standby):
-            if standby.mode.step != planned.mode.step + 1:  # `restore --follow` has gone on since the plan
+            # The takeover has added one step. Any other means that `restore --follow` has gone on since the plan.
+            if standby.mode.step != planned.mode.step + 1:
                 target = planner.target_for(standby)
             for warning in planner.describe(standby, target).warnings:
                 events.note(f"warning: {warning}")
@@ -93,11 +100,11 @@ def complete_earlier_promotion(client: Client, retrier: Retrier) -> None:
 
 
 def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
-    """Stop the process that keeps the standby current, wherever it runs."""
+    """Stop the process that keeps the standby current, wherever it runs. Retries if that saves its position first."""
     while True:
         standby = planner.standby()
         if must_be_whole:  # nobody could finish a point that it has begun since the plan
-            planner.target_for(standby)
+            planner.target_for(standby)  # raises RestoreRefused if a restore point is partly applied
         standby.position = standby.position.promoting()
         try:
             standby.save()
@@ -114,8 +121,8 @@ def given_up_on_error(standby: Standby) -> Iterator[None]:
     try:
         yield
     except (BackupError, RingholdError) as error:
-        if not isinstance(error, PASSING_ERRORS):  # the cluster has failed for minutes then
-            standby.position = standby.position.staying()
+        if not isinstance(error, PASSING_ERRORS):  # those were retried for minutes, so a save would fail too
+            standby.position = standby.position.staying()  # clears `is_promoting`
             with suppress(RingholdError):  # then `restore --follow` asks for the promotion to be repeated
                 standby.save()
         if isinstance(error, RingholdError):
@@ -129,23 +136,23 @@ def finish(
     """Make the standby writable, wait for its indexes, and report how it differs from the source."""
     position = standby.position
     problems = list(position.problems)
-    whole = position.exact_point
-    if whole is None:
+    exact = position.exact_point
+    if exact is None:
         problems.append(
             "the cluster has no complete restore point: records may be missing, and transactions incomplete"
         )
     declared = [each for each in retrier.call(client.list_indexes) if each.state != "DROPPING"]
-    if whole is not None and digest_of(declared) != whole.indexes_digest:
+    if exact is not None and digest_of(declared) != exact.indexes_digest:
         problems.append("the declared indexes differ from the source: see `ringhold index list`")
     building = {each.name for each in declared if each.state != "READY"}
-    if point is not None and whole is not None and point.name == whole.name:
+    if point is not None and exact is not None and point.name == exact.name:
         if position.with_users:
             retrier.call(note_own_access, client, point.access, events.note)
         for index in (each for each in point.indexes if each.name in point.unready):
             began = f"index {index.name!r} was not ready in the source, and is being built"
             events.note(f"warning: {standby.indexes.create(index, wait=False) or began}")
-    elif whole is not None:
-        problems += [f"index {name!r} was not ready in the source: create it again" for name in whole.unready]
+    elif exact is not None:
+        problems += [f"index {name!r} was not ready in the source: create it again" for name in exact.unready]
     standby.position = position.promoted(problems)
     standby.change_mode(ClusterMode.KIND_NORMAL)
     if building:
@@ -156,7 +163,7 @@ def finish(
         problems += [f"index {each.name!r} has failed" for each in indexes if each.state == "FAILED"]
         building = {each.name for each in indexes if each.state not in ("READY", "FAILED")}
     return Promotion(
-        point_ms=whole.created_ms if whole else 0,
-        was_frozen=bool(whole and whole.frozen_step),
+        point_ms=exact.created_ms if exact else 0,
+        was_frozen=bool(exact and exact.frozen_step),
         problems=tuple(problems),
     )

@@ -1,6 +1,8 @@
 """Says what a promotion would do, and reads all files that it needs. It changes nothing in the cluster.
 
-The *target* is the restore point at which the standby will be promoted. tickets.py explains freeze tickets.
+The *target* is the restore point at which the standby will be promoted. A *ticket* names the restore point that has all
+writes of a frozen source. *Markers* order restore points. The standby's *position* has the last point applied
+completely (`whole`, which is also `exact_point` unless a later one is partly applied) and the last begun (`reached_*`).
 """
 
 import time
@@ -120,7 +122,6 @@ class PromotionPlanner:
             raise InvalidBackupOptions("--ticket names a restore point in the destination: omit --at and --as-is")
 
     def standby(self) -> Standby:
-        """The standby in its current mode and position."""
         mode = self.retrier.call(self._client.admin.backups.mode)
         position = position_of(mode)
         if position is None or mode.kind == ClusterMode.KIND_FROZEN:
@@ -205,7 +206,7 @@ class PromotionPlanner:
             self._check_ticket(whole)
             return None
         self._check_ticket(point)
-        is_chosen = at_ms == point.created_ms
+        is_chosen = at_ms == point.created_ms  # only a point that the user has chosen may undo the standby's records
         if point.created_ms < at_ms < standby.position.reached_ms:
             # A destination that ends before the time, or has a gap there, lacks writes which the standby may have.
             following = TimelineReader(destination).choose(at_ms, only_points=True).following
@@ -272,8 +273,8 @@ class PromotionPlanner:
         present = self.retrier.call(self._client.admin.list_access)
         caller = self.retrier.call(self._client.whoami).user
         copied = plan_access(point.access, present, position.access, caller).copied.tokens
-        has_had = copied if point.marker < position.reached_marker else position.access.tokens
-        revoked = has_had - {each.id for each in present.tokens}
+        once_copied = copied if point.marker < position.reached_marker else position.access.tokens
+        revoked = once_copied - {each.id for each in present.tokens}
         if self._destination is not None and copied:
             # Damaged points may be the reason for going back.
             readable = readable_points(self._destination, BackupDamaged, WrongBackupKey)

@@ -87,6 +87,7 @@ def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSe
 
 
 def as_listed(series: Series, states: Sequence[State], problem: str, *, follows_gap: bool) -> ListedSeries:
+    """Describes a series from its files. Its restore points with the same oldest base form a run."""
     runs = (list(same) for base, same in groupby(states, lambda each: each.bases[-1:]) if base)
     return ListedSeries(
         id=series.id,

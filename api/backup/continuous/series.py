@@ -15,8 +15,6 @@ from .points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, 
 
 
 class SeriesFiles(FolderFiles):
-    """The files of one series."""
-
     def head(self) -> SeriesHead:
         head = self.read_document(SERIES_HEAD, SeriesHead)
         if head is None:

@@ -70,7 +70,7 @@ def stop_following(
     for name in names:
         if journal := slots.get(name):
             calls.end_journal(journal)
-        calls.record_point(0, slot=name)
+        calls.record_point(0, slot=name)  # the time 0 removes the slot
     # The cluster can't tell an archiver that has just ended from one that waits for its next point.
     (events or BackupEvents()).note("warning: a `follow` that still runs gets its slot back: end it, and repeat this")
 

@@ -20,10 +20,7 @@ RECORD_DECODER = msgspec.msgpack.Decoder(ArchivedRecord)
 
 
 class Spool:
-    """A sorted set of records on disk, one for each key. Threads can share it. Its methods raise BackupError.
-
-    The file has no name, and everything in it but the keys is encrypted.
-    """
+    """Sorted records, one per key, in a nameless file encrypted except for keys. Thread-safe. Raises BackupError."""
 
     def __init__(self, segments: int) -> None:
         self.count = 0

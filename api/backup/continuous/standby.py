@@ -1,7 +1,14 @@
 """Brings a standby from one restore point to another. See docs/internals/backup.md.
 
 The standby's progress, its *position*, is stored in the cluster mode. Each change of the mode raises its *step*, a
-counter that works as a fencing token: it locks out every other process, and the late batches of this one.
+counter that works as a fencing token: it locks out every other process, and the late batches of this one. A *marker* is
+a number that orders the source's restore points. The position has three states:
+
+    exact     the records are those of `whole`, the last point applied completely; `exact_point` is then `whole`
+    applying  some records are later than `whole`, up to `reached_marker`; `exact_point` is None
+    unknown   `whole` is None, so all records are compared with the source's state
+
+`apply` saves the position as applying (or unknown), writes the changes, and saves it as exact.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -85,7 +92,11 @@ class Standby:
         self.mode = mode
 
     def save(self) -> int:
-        """Store the position with the next step, and return that step."""
+        """Store the position with the next step, and return that step.
+
+        An exact position is also verified: the cluster's count of `lasting` records, those without a TTL, must equal
+        the source's. Otherwise the position is saved again as unknown, which needs no check, and BackupError is raised.
+        """
         mode = next_mode(self.mode, ClusterMode.KIND_STANDBY, self.position)
         lasting = self._retrier.call(self._calls.advance_standby, mode)
         self.mode = mode
@@ -122,9 +133,9 @@ class Standby:
         may_go_back: bool = False,
         observe: Observer = lambda _batch: None,
     ) -> Spool | PointChain:
-        """The changes since the last complete restore point, or else the whole state. This only reads and checks.
+        """Read the changes since the last complete restore point (a Spool), or else the whole state (a chain).
 
-        `observe` gets the records in batches, and some twice if a backup is damaged.
+        `observe` gets the records in batches, and some twice if a backup is damaged. The standby is not changed.
         """
         position = self.position
         if point.cluster_id != position.source_id:
@@ -209,14 +220,17 @@ class Standby:
         return RestoreSelection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
 
     def _raise_revisions(self, point: BackupPoint) -> None:
+        """Keep the standby's versions above the source's, so that none is issued twice after a promotion."""
         highest = max(each.revision for each in point.segments)
         if self.position.revision_floor < highest + VERSIONS_AHEAD:
-            floor = highest + 2 * VERSIONS_AHEAD
+            floor = highest + 2 * VERSIONS_AHEAD  # twice the distance, so that the next points need no raise
             self._retrier.call(self._calls.prepare_restore, [floor])
-            self._retrier.call(self._calls.prepare_restore, [0])  # no later restore may use the skipped versions
+            # That has skipped versions for restored records. The floor 0 closes them, so no later restore uses them.
+            self._retrier.call(self._calls.prepare_restore, [0])
             self.position = self.position.raised_to(floor)
 
     def _copy_state(self, point: BackupPoint, chain: PointChain) -> None:
+        """Write the differences between a snapshot of the standby (an `instant`) and the source's whole state."""
         call = self._retrier.call
         own = call(begin_snapshot, self._client)
         instant = LeasedSnapshot(self._client, own.instant)
@@ -327,7 +341,7 @@ class RecordCopier:
         last_step = next_step()
 
         def write_alone(part: Sequence[ArchivedRecord]) -> None:
-            if not self._send(part, last_step):
+            if not self._send(part, last_step):  # no failures
                 return
             self._indexes.drop_unique_on(part[0].key)
             for failure in self._send(part, last_step):
@@ -375,12 +389,13 @@ def changes_from_snapshot(
 ) -> Iterator[ArchivedRecord]:
     """The changes that turn the standby's `own` snapshot into the `wanted` state. `read` gets the page after a key.
 
-    Both divide the hashes of keys into equal ranges, so each of the larger ranges is some of the smaller ones.
+    The standby's partitions and the source's (its segments) both cut the key hashes into equal ranges. Their numbers
+    are powers of two, so each range of the coarser side is compared with a run of ranges of the finer side.
     """
 
     def present_in(partition: int) -> Iterator[ArchivedRecord]:
         after = b""
-        while own.partitions[partition].keys:
+        while own.partitions[partition].keys:  # an empty partition is not read; the last page ends the loop
             page = read(partition, after)
             for record in records_in_page(page):
                 # Expiries on the clocks of two clusters can't be compared, so such a record is always written.
@@ -389,9 +404,9 @@ def changes_from_snapshot(
                 return
 
     ranges = min(len(own.partitions), len(wanted.inventory.segments))
-    partitions = len(own.partitions) // ranges
-    segments = len(wanted.inventory.segments) // ranges
+    partitions_each = len(own.partitions) // ranges
+    segments_each = len(wanted.inventory.segments) // ranges
     for number in range(ranges):
-        present = map(present_in, range(number * partitions, (number + 1) * partitions))
-        records = map(wanted.records, range(number * segments, (number + 1) * segments))
+        present = map(present_in, range(number * partitions_each, (number + 1) * partitions_each))
+        records = map(wanted.records, range(number * segments_each, (number + 1) * segments_each))
         yield from differences(iter(merge(*present, key=KEY_OF)), merge(*records, key=KEY_OF))

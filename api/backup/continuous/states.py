@@ -54,7 +54,7 @@ class PointChain(BackupChain):
 
     def _with_changes(self, number: int, of_base: Iterable[ArchivedRecord]) -> Iterator[ArchivedRecord]:
         segment = self._point.segments[number]
-        lasting = 0
+        lasting = 0  # the records without a TTL, whose number the restore point has recorded
         for record in newest_of_each_key([self._changes.records(number), of_base]):
             if is_live(record, segment.clock_ms):
                 lasting += not record.expires_ms
@@ -75,7 +75,7 @@ def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, 
     """The last restore point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
     reader = TimelineReader(destination)
     if backup_id is not None or not any(each.backup for each in reader.timeline.states):
-        destination.finished(backup_id)
+        destination.finished(backup_id)  # raises an error that says why there is no such backup
     else:
         note_if_newest_is_unreadable(destination, note)
     state, _, warnings = reader.choose(at_ms, backup_id)
@@ -85,7 +85,7 @@ def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, 
         note_if_later_than_named(destination, state.backup, at_ms, note)
         return BackupChain(destination, destination.backup(state.backup.id))
     assert state.point is not None
-    reader.bases_of(state.point, backup_id)  # its refusal has advice, unlike that of reading the point
+    reader.bases_of(state.point, backup_id)  # called for its error, which has advice, unlike that of `read`
     point = point_named(destination, state.point.name).read()
     if point.frozen_step:  # its time keeps advancing, and its records do not
         note("warning: the cluster was frozen at that restore point, so this lacks the writes of its replacement")

@@ -12,6 +12,7 @@ from ..errors import InvalidBackupOptions
 from .points import BackupPoint
 
 TICKET = re.compile(r"([0-9a-f]{16}(?:-[0-9]{1,19}){2}(?:-[0-9]{1,13}){4})-([0-9a-f]{4})")
+"""The fields of FreezeTicket in their order, joined by hyphens, and a checksum."""
 
 
 class SourceTime(NamedTuple):

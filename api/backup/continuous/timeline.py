@@ -219,17 +219,18 @@ def state_at_time(states: Sequence[State], at_ms: int) -> tuple[State | None, li
     After a clock has stepped back, two states can claim one time. The earlier one is preferred, because the later one
     may contain the mistake that the restore is meant to undo.
     """
-    line = [each for each in states if not each.is_aside]
+    main_line = [each for each in states if not each.is_aside]
     # `first` is the last state before the times first pass `at_ms`, and `last` the very last one up to that time.
-    first = next(reversed(list(takewhile(lambda each: each.created_ms <= at_ms, line))), None)
-    last = next((each for each in reversed(line) if each.created_ms <= at_ms), None)
+    first = next(reversed(list(takewhile(lambda each: each.created_ms <= at_ms, main_line))), None)
+    last = next((each for each in reversed(main_line) if each.created_ms <= at_ms), None)
     if first is not None and first.created_ms == at_ms:
         return first, []
     exact = next((each for each in states if each.created_ms == at_ms), None)
     stepped = "a clock has stepped back around that time"
     if last is not None and first is last and at_ms < LATEST_MS and exact is None:
         # The true times of the states after a step are unknown, until one has passed those before it.
-        peak = max(line[: line.index(last) + 1], key=lambda each: each.created_ms)
+        peak = max(main_line[: main_line.index(last) + 1], key=lambda each: each.created_ms)
+        # The limit is the peak's time, plus the distance by which `last` lies below it.
         if at_ms < 2 * peak.created_ms - last.created_ms:
             first = peak
     if last is None or first is last:
@@ -336,6 +337,7 @@ class PointLine:
             return proven[0].positions.start, starts
         high = next((span.start for _, head, span in self._spans if head.base >= backup.id), len(self._points))
         before = [each for each in self._spans if each.positions.stop <= high]
+        # The number of points known to precede the backup.
         stored = bisect_right(self._points, PointId.parse(backup.after)) if backup.after else 0
         replaced = [span.stop for _, head, span in before if has_replaced(backup, head.cluster_id, head.base)]
         low = min(high, max([earliest, stored, *replaced]))

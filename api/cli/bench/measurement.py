@@ -84,7 +84,7 @@ class LatencyRecorder:
     def record(self, latency_s: float, error: str | None) -> None:
         latency_us = max(1, round(latency_s * 1e6))
         dropped_bits = max(0, latency_us.bit_length() - SIGNIFICANT_BITS)
-        self._count_by_us[latency_us | (1 << dropped_bits) - 1] += 1
+        self._count_by_us[latency_us | (1 << dropped_bits) - 1] += 1  # rounds up by setting those bits
         if error is not None:
             self._errors[error] += 1
 

@@ -82,7 +82,6 @@ class WorkloadDriver:
         return self._rng.choices(list(shares), list(shares.values()))[0]
 
     async def execute(self, operation: str) -> None:
-        """Execute one operation. Raises the errors of the client."""
         if operation == BenchOperation.INSERT:
             number = self._latest.begin_insert()
             try:
@@ -163,7 +162,7 @@ class LatestRecords:
 
     def __init__(self, records: int) -> None:
         self._next = records
-        self._ended: set[int] = set()
+        self._ended: set[int] = set()  # inserts that have ended while an earlier one still runs
         self._ranks = Zipfian().grown_to(records)
 
     def begin_insert(self) -> int:

@@ -39,8 +39,6 @@ RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes
 
 
 class CreateFlags(NamedTuple):
-    """The flags that become `BackupOptions`."""
-
     incremental: Annotated[
         bool, option("--incremental", "Store only what has changed since the newest backup, if there is one.")
     ] = False
@@ -63,8 +61,6 @@ class TtlChoice(StrEnum):
 
 
 class RestoreFlags(NamedTuple):
-    """The flags that become `RestoreOptions`."""
-
     backup_id: ChosenBackup = None
     at: Moment = None
     follow: Annotated[
@@ -92,8 +88,6 @@ class RestoreFlags(NamedTuple):
 
 
 class KeepFlags(NamedTuple):
-    """The flags that say what `prune` keeps."""
-
     keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)]
     keep_within: Annotated[
         str | None, option("--keep-within TIME", "Retention period: also keep every state of the last TIME.")

@@ -1,7 +1,4 @@
-"""The commands of `ringhold backup` for a continuous backup and a standby.
-
-See docs/operate/point-in-time-recovery.md.
-"""
+"""The `ringhold backup` commands for continuous backups and standbys. See docs/operate/point-in-time-recovery.md."""
 
 from typing import Annotated, NamedTuple
 
@@ -30,8 +27,6 @@ __all__ = ["app"]  # that of backups.py, with these commands added
 
 
 class FollowFlags(NamedTuple):
-    """The flags that become `FollowOptions`."""
-
     every: Annotated[str, option("--every TIME", "Interval between restore points.")] = "10s"
     lag_max: Annotated[
         str, option("--lag-max TIME", "How long nodes retain changes after the last restore point, at most 1h.")

@@ -160,10 +160,10 @@ def drop_index(
         if not yes:
             confirm_or_fail(f"Drop the index {name}? Its queries will find nothing.", "nothing was dropped")
         client.drop_index(name, wait=False)
-        left = definition_of(client, name)
-        if wait and left is not None and left.state == "DROPPING":
-            left = wait_for_end(client, left)
-    options.show(dropped_view(name, is_complete=left is None or left.state != "DROPPING"))
+        remaining = definition_of(client, name)
+        if wait and remaining is not None and remaining.state == "DROPPING":
+            remaining = wait_for_end(client, remaining)
+    options.show(dropped_view(name, is_complete=remaining is None or remaining.state != "DROPPING"))
 
 
 def check_declared(client: "Client", name: str) -> None:

@@ -261,6 +261,7 @@ def sums_of(words: Iterable[str]) -> dict[str, decimal.Decimal | str]:
             raise UsageError(f"--add names {path!r} twice")
         try:
             is_text = len(number) > 2 and number[0] == number[-1] == '"'
+            # Validates a quoted number too; without a path, "" is invalid.
             amount = decimal.Decimal((number[1:-1] if is_text else number) if path else "")
             sums[path] = number[1:-1] if is_text else amount
         except decimal.InvalidOperation as error:

@@ -27,14 +27,11 @@ class KeyOptions(NamedTuple):
     allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
 
     def arguments(self) -> dict[str, Any]:
-        """The options as keyword arguments for the client."""
         hash_tag = None if self.hash_tag is None else os.fsencode(self.hash_tag)
         return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
 
 
 class DeleteFlags(NamedTuple):
-    """The options that delete the records instead of showing them."""
-
     delete: Annotated[bool, option("--delete", "Delete the matches instead, after confirmation.")] = False
     yes: Annotated[bool, option("--yes -y", "Delete without asking.")] = False
     dry_run: Annotated[bool, option("--dry-run", "Only count what `--delete` would delete.")] = False
@@ -47,8 +44,6 @@ class DeleteFlags(NamedTuple):
 
 
 class QueryOutput(NamedTuple):
-    """The options that say what is shown of the records that match."""
-
     order_by: Annotated[
         list[str] | None, option("--order-by FIELD", "Sort by a field, such as `created` or `-created`. Repeatable.")
     ] = None
@@ -127,7 +122,7 @@ def query_records(
             consistency=consistency_of(stale),
         )
         if deleting.delete and (deleting.dry_run or not deleting.yes):
-            # Unlike a count of all records, this needs --allow-scan wherever the delete does.
+            # Called for its error: unlike a count of all records, it needs --allow-scan wherever the delete does.
             results._first_as_stored()  # noqa: SLF001
         if deleting.dry_run:
             matches = results.count()

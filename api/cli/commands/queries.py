@@ -89,6 +89,7 @@ class IndexConditions(NamedTuple):
         given = [[each] for each in values or []] + ([self.any_of] if self.any_of else [])
         fields: list[Any] = leading_values(self.leading)
         for place, choices in enumerate(given, 1):
+            # The type belongs to the range if there is one, and otherwise to the last value.
             parsed = [query_value(None if selected or place < len(given) else self.kind, each) for each in choices]
             fields.append(AnyOf(*parsed) if len(parsed) > 1 else parsed[0])
         if after is not None:
@@ -101,8 +102,6 @@ class IndexConditions(NamedTuple):
 
 
 class ValueRange(NamedTuple):
-    """The options that select a range of index values."""
-
     prefix: Annotated[str | None, option("--prefix P", "Match values that start with P.")] = None
     start: Annotated[str | None, option("--from A", "Match values from A, inclusive.")] = None
     end: Annotated[str | None, option("--to B", "Match values up to B, exclusive.")] = None
@@ -110,8 +109,6 @@ class ValueRange(NamedTuple):
 
 
 class Paging(NamedTuple):
-    """The options of a command that lists results."""
-
     limit: Limit = None
     page_token: PageToken = None
     descending: Annotated[bool, option("--desc", "Sort in descending order.")] = False
@@ -121,7 +118,6 @@ class Paging(NamedTuple):
     ] = False
 
     def arguments(self) -> dict[str, Any]:
-        """The options as keyword arguments for the client."""
         given = self._asdict()
         return {"consistency": consistency_of(given.pop("stale")), **given}
 
@@ -285,7 +281,6 @@ def delete_matches(
 
 
 def tokens_in_line(results: "Results[Any]", number: int, limit: int | None) -> dict[str, str]:
-    """The page tokens in the JSON of a result."""
     previous = results.previous_page_token if number == 1 else None
     following = results.next_page_token if number == limit else None
     return {name: token for name, token in (("previous_page_token", previous), ("next_page_token", following)) if token}

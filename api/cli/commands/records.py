@@ -65,8 +65,6 @@ FilterText = Annotated[
 
 
 class KeySelection(NamedTuple):
-    """The options that select keys."""
-
     prefix: KeyPrefix = None
     start: Annotated[str | None, option("--from A", "Select keys from A, inclusive.")] = None
     end: Annotated[str | None, option("--to B", "Select keys up to B, exclusive.")] = None
@@ -85,8 +83,6 @@ class KeySelection(NamedTuple):
 
 
 class WriteConditions(NamedTuple):
-    """The options that make a write depend on the record."""
-
     if_absent: Annotated[bool, option("--if-absent", "Only if the key does not exist.")] = False
     if_present: IfPresent = False
     if_version: IfVersion = None

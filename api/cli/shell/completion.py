@@ -98,11 +98,11 @@ class ShellCompleter(Completer):
 
     def _candidates(self, words: list[str], typed: str) -> Mapping[str, str]:
         """The words that may follow, each with its description, if it has one."""
-        names, command, rest = named_command(self._parser, words[1:] if words[:1] == ["help"] else words)
-        split = split_arguments(command, rest)
+        names, command, after_name = named_command(self._parser, words[1:] if words[:1] == ["help"] else words)
+        split = split_arguments(command, after_name)
         if split.missing:
             parameter, position = split.last_option, split.last_option.nargs - split.missing
-        elif typed.startswith("-") and "--" not in rest:
+        elif typed.startswith("-") and "--" not in after_name:
             options = [each for each in command.params if each.param_type_name == "option"]
             return {name: each.help for each in options if each.name not in CONNECTION_OPTIONS for name in each.opts}
         elif hasattr(command, "commands"):
@@ -115,7 +115,7 @@ class ShellCompleter(Completer):
             arguments = [each for each in command.params if each.param_type_name == "argument"]
             repeated = [each for each in arguments if each.nargs < 0]
             parameter, position = next(iter(arguments[len(split.positional) :] or repeated), None), 0
-        if parameter is None or position:
+        if parameter is None or position:  # only the first value of an option is completed
             return {}
         if parameter.name == "output":
             return {form: "" for form in self._values(parameter, typed) if has_output(command, form)}

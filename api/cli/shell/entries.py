@@ -30,13 +30,13 @@ class NamedCommand(NamedTuple):
 
 def entries_of(parser: Any, lines: Iterable[str]) -> Iterator[ShellEntry]:
     """Group lines into entries. A transaction is taken whole, so that none of its lines ever runs as a command."""
-    rest = iter(lines)
-    for line in rest:
+    remaining = iter(lines)
+    for line in remaining:
         if not reads_transaction(parser, line):
             yield ShellEntry(line)
             continue
         body, ended = [], 0
-        while ended < len(SECTIONS) and (following := next(rest, None)) is not None:
+        while ended < len(SECTIONS) and (following := next(remaining, None)) is not None:
             body.append(following)
             ended += not following.strip()
         yield ShellEntry(line, "\n".join(body), SECTIONS[ended] if ended < len(SECTIONS) else None)
@@ -52,10 +52,10 @@ def reads_transaction(parser: Any, line: str) -> bool:
         words = command_words(line)
     except CommandFailed:
         words = line.split()[:1]
-    names, command, rest = named_command(parser, words)
+    names, command, arguments = named_command(parser, words)
     if names != ["txn"]:
         return False
-    split = split_arguments(command, rest)
+    split = split_arguments(command, arguments)
     return split.positional in ([], ["-"]) and not {"-h", "--help"}.intersection(split.options)
 
 

@@ -79,10 +79,7 @@ def new_prompt(parser: Any, names: ClusterNames, history_file: Path | None) -> P
 
 
 class PrivateHistory(FileHistory):
-    """A history file that only its user may read, since it has keys and values.
-
-    As in bash, entries that start with a space are left out.
-    """
+    """A history file that only its user may read: it has data. As in bash, it omits entries that start with a space."""
 
     def store_string(self, string: str) -> None:
         if string.startswith(" "):

@@ -84,7 +84,6 @@ def grant_texts(grants: "Iterable[Grant]") -> list[str]:
 
 
 def limits_text(limited: "Role | AuthenticatedUser") -> str:
-    """The rate limits in words. Empty if there are none."""
     rates = ((limited.requests_per_s_max, "requests/s"), (limited.written_bytes_per_s_max, "written bytes/s"))
     return ", ".join(f"{rate} {unit}" for rate, unit in rates if rate)
 

@@ -82,12 +82,11 @@ def moves_table(moves: "Sequence[PlannedMove]") -> "RenderableType":
     for move in moves[:MOVES_SHOWN_MAX]:
         names = (", ".join(move.adding) or "-", ", ".join(move.removing) or "-")
         table.add_row(group_name(move.partition), *map(styled, names), size_text(move.bytes))
-    rest = len(moves) - MOVES_SHOWN_MAX
-    return stacked(table, styled(f"and {rest} more (-o json shows all)", "dim")) if rest > 0 else table
+    omitted = len(moves) - MOVES_SHOWN_MAX
+    return stacked(table, styled(f"and {omitted} more (-o json shows all)", "dim")) if omitted > 0 else table
 
 
 def loads_table(loads: "Sequence[NodeLoad]") -> "RenderableType":
-    """The load of each node before and after the change."""
     table = borderless_table("node", "host", "zone", figures=["replicas", "leads", "bytes"])
     for load in sorted(loads, key=lambda each: natural_order(each.name)):
         figures = (

@@ -47,8 +47,6 @@ decode_json = json.JSONDecoder(parse_int=Number, parse_float=Number, parse_const
 
 
 class CsvOutput:
-    """Writes rows of decoded values to stdout."""
-
     def __init__(self) -> None:
         self._marked = 0
 
@@ -59,6 +57,7 @@ class CsvOutput:
             return value
         text = value if isinstance(value, str) else json_text(value)
         if not text.isprintable():
+            # The odd parts are the line ends and tabs, which are kept.
             text = "".join(part if at % 2 else escaped(part) for at, part in enumerate(_KEPT_CONTROLS.split(text)))
         marked = as_text(text)
         self._marked += marked != text
@@ -128,7 +127,7 @@ def _chosen(record: "Record", fields: Sequence[str]) -> Iterator[Any]:
 def _write_all_fields(records: Iterable["Record"]) -> None:
     """Write a column for every field. The last record may bring a new one, so all rows are spooled first."""
     output = CsvOutput()
-    places: dict[str | None, int] = {}
+    places: dict[str | None, int] = {}  # the column of each path; column 0 has the key
     characters = 0
     with tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX) as spool:
         for record in records:

@@ -15,7 +15,6 @@ HEALTH_STYLES = {
     "DEGRADED": ("degraded, but serving", "yellow"),
     "NOT_SERVING": ("not serving", "bold red"),
 }
-"""Text and style of each health state."""
 
 
 def health_view(status: "ClusterStatus") -> OutputView:
@@ -34,7 +33,6 @@ def health_text(status: "ClusterStatus") -> str:
 
 
 def reasons_text(status: "ClusterStatus") -> str:
-    """The reasons for scripts, separated by commas."""
     return ",".join(problem.reason for problem in status.problems) or "-"
 
 

@@ -59,8 +59,8 @@ def moves_table(moves: "Sequence[Move]") -> "RenderableType":
             copied = f"{min(100, 100 * move.bytes_done // move.bytes_total)}% of {size_text(move.bytes_total)}"
         names = (", ".join(move.adding) or "-", ", ".join(move.removing) or "-", move.step.lower())
         table.add_row(group_name(move.partition), *map(styled, names), copied)
-    rest = len(moves) - MOVES_SHOWN_MAX
-    return stacked(table, styled(f"and {rest} more", "dim")) if rest > 0 else table
+    omitted = len(moves) - MOVES_SHOWN_MAX
+    return stacked(table, styled(f"and {omitted} more", "dim")) if omitted > 0 else table
 
 
 def running_first(moves: "Sequence[Move]") -> "list[Move]":

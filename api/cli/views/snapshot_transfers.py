@@ -32,7 +32,6 @@ def copy_parts(copies: "Sequence[ReplicaCopy]") -> "Iterator[RenderableType]":
 
 
 def copies_text(copies: "Sequence[ReplicaCopy]") -> str:
-    """How many transfers are in each state, and their total rate."""
     states = ", ".join(f"{count} {state}" for state, count in Counter(map(state_text, copies)).items())
     rate = sum(copy.bytes_per_s for copy in copies)
     return f"{states}, {size_text(rate)}/s" if rate else states

@@ -48,9 +48,9 @@ def tree_rows(usage: "PrefixUsage", indent: str) -> Iterator[tuple[str, int, int
     for child in children:
         yield from tree_rows(child, f"{indent}  ")
     if children and (records := usage.records - sum(each.records for each in children)):
-        rest = f"{usage.children_omitted:,} more, and other keys" if usage.children_omitted else "other keys"
+        label = f"{usage.children_omitted:,} more, and other keys" if usage.children_omitted else "other keys"
         size = usage.bytes - sum(each.bytes for each in children)
-        yield f"{indent}  ({rest})", records, size, usage.index_bytes - sum(each.index_bytes for each in children)
+        yield f"{indent}  ({label})", records, size, usage.index_bytes - sum(each.index_bytes for each in children)
 
 
 def prefix_text(prefix: bytes) -> str:

@@ -21,7 +21,6 @@ def cluster_transactions(status: "ClusterStatus") -> "WaitingTransactions | None
 
 
 def transactions_text(total: "WaitingTransactions") -> str:
-    """The counts in words. Empty if there is nothing to count."""
     clauses = []
     if total.prepared_parts:
         place = f"in partition {total.oldest_partition} with the home {total.oldest_home}"
