@@ -112,7 +112,6 @@ class GossipAgent:
 
     @property
     def local(self) -> Member:
-        """The local member, as it is sent to others."""
         return self._core.local
 
     @property

@@ -19,9 +19,8 @@ class GossipConfig:
     faster, but uses more bandwidth."""
 
     probe_timeout_s: float = 0.5
-    """The time to wait for an ack, before ping-reqs are sent, and again for their acks. The actual timeout is
-    probe_timeout_s * (1 + health score). Raising it avoids false suspicions of slow members, but detects failures
-    later. It should be at most half of the probe interval."""
+    """The wait for an ack, and again for those of ping-reqs, each times (1 + health score). Raising it avoids false
+    suspicions of slow members, but detects failures later. It should be at most half of the probe interval."""
 
     relay_timeout_share: float = 0.8
     """The part of probe_timeout_s that a relay waits for the target of a ping-req. The rest is for the answer of the
@@ -32,47 +31,40 @@ class GossipConfig:
     because of network problems between two nodes, but uses more bandwidth when a member fails."""
 
     suspicion_min_factor: float = 4.0
-    """Determines the minimum time for which a member is SUSPECT before it is declared DEAD:
-    suspicion_min_factor * max(1, log10 n) * probe_interval_s. Raising it gives a live member more time to refute, but
-    detects failures later."""
+    """A member is SUSPECT for at least this * max(1, log10 n) * probe_interval_s before it is declared DEAD. Raising it
+    gives a live member more time to refute, but detects failures later."""
 
     suspicion_max_factor: float = 6.0
-    """Determines the maximum time for which a member is SUSPECT: suspicion_max_factor * the minimum. It applies if no
-    other node confirms the suspicion. Raising it limits the damage that one slow node can do, but delays the detection
-    if only few nodes notice the failure."""
+    """If no other node confirms a suspicion, it lasts this many times the minimum. Raising it limits the damage that
+    one slow node can do, but delays the detection if only few nodes notice the failure."""
 
     suspicion_confirmations: int = 2
     """The number of independent confirmations that reduce the suspicion timeout from its maximum to its minimum (k in
     the Lifeguard paper). Raising it makes a false DEAD less likely, but detects failures later."""
 
     health_score_max: int = 8
-    """The maximum of the health score, which is Lifeguard's local health multiplier. The score multiplies the probe
-    interval and the probe timeout by up to 1 + this value. Raising it makes a node that is itself slow suspect others
-    less often, but after it has recovered it takes longer to probe at the normal rate."""
+    """The highest health score (Lifeguard's local health multiplier). Probe interval and timeout scale by 1 + score.
+    Raising it makes a slow node suspect others less often, but return later to the normal rate of probes."""
 
     loop_lag_s_max: float = 0.1
-    """A tick that is later than this raises the health score by one. Raising it makes the node attribute stalls of its
-    own event loop to other members."""
+    """A later tick raises the health score by one. Raising it makes a node blame others for its own stalls."""
 
     retransmit_factor: int = 4
     """Determines how often an update is piggybacked on messages: retransmit_factor * ceil(log10(n + 1)) times. Raising
     it makes it more likely that an update reaches all members without a push-pull, but uses more bandwidth."""
 
     push_fanout: int = 3
-    """The number of random members to which new updates are pushed at once. Raising it spreads updates faster, but uses
-    more bandwidth."""
+    """How many random members get new updates at once. Raising it spreads them faster, but uses more bandwidth."""
 
     push_interval_s_min: float = 0.1
-    """The minimum time between two pushes. Updates that arrive in between are pushed together. Raising it saves
-    messages, but delays updates."""
+    """The least time between two pushes, in which updates collect. Raising it saves messages, but delays updates."""
 
     push_pull_interval_s: float = 10.0
     """The interval between push-pulls with a random member, which compare all members. Lowering it makes all nodes
     converge faster after messages were lost, but uses more bandwidth in large clusters."""
 
     push_pull_timeout_s: float = 2.0
-    """The timeout of one page of a push-pull, and of a push. Raising it keeps connections to dead members open for
-    longer."""
+    """The timeout of a push, and of one page of a push-pull. Raising it keeps connections to dead members longer."""
 
     join_retry_min_s: float = 0.1
     """The first pause between attempts to reach any member. It doubles with each attempt. Lowering it causes more
@@ -82,8 +74,7 @@ class GossipConfig:
     """The longest pause between attempts to reach any member. Raising it makes an isolated node rejoin later."""
 
     join_push_pull_delay_s: float = 0.4
-    """The time between the first contact with a member and a second push-pull, which fetches the updates that have
-    spread in the meantime."""
+    """The time from the first contact with a member to a second push-pull, which fetches what has spread since."""
 
     join_fanout: int = 3
     """The number of seeds, and of members from the former run, that are contacted in each attempt to join. Raising it
@@ -98,8 +89,7 @@ class GossipConfig:
     more CPU while the node is idle. The default is the interval of a node's heartbeats, so both share a wake-up."""
 
     leave_timeout_s: float = 1.0
-    """The maximum time for announcing LEFT to peers during a shutdown. Raising it delays the shutdown if peers don't
-    answer."""
+    """The most time for announcing LEFT to peers. Raising it delays a shutdown if they don't answer."""
 
     forget_after_s: float = 600.0
     """The time after which a DEAD or LEFT member is deleted if the topology does not contain it. Raising it shows for
@@ -110,8 +100,7 @@ class GossipConfig:
     restarting node more time to return, but a node that has lost its disk takes longer to get its replicas back."""
 
     members_max: int = 4_096
-    """The maximum number of members. Updates of further ones are refused and counted. A member needs about 1 KiB of
-    memory."""
+    """The most members, at about 1 KiB of memory each. Updates of further ones are refused and counted."""
 
     requests_in_flight_max: int = 64
     """The maximum number of concurrent requests. Further ones fail at once and are counted. Raising it uses more

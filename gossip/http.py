@@ -142,7 +142,7 @@ def routes(
             except TimeoutError:
                 text = f"the body did not arrive within {BODY_TIMEOUT_S} s"
                 return _refusal_response(GossipRefusal(408, text), guard)
-            status = 200 if received.is_current else 401
+            status = 200 if received.is_current else 401  # a signed 401 gives the sender the current challenge
             headers = {**guard.headers(), AUTHENTICATION_HEADER: received.sign(status, answered)}
             return web.Response(status=status, body=answered, content_type="application/json", headers=headers)
 

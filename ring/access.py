@@ -127,7 +127,6 @@ class Role:
 
     @property
     def has_limits(self) -> bool:
-        """Whether the role limits the requests or the written bytes of its users."""
         return bool(self.requests_per_s_max or self.written_bytes_per_s_max)
 
 
@@ -295,7 +294,7 @@ class AccessRules:
         for name in (*(user.name for user in self.users), *(role.name for role in self.roles)):
             _check_name(name)
         roles, users = {ADMIN_ROLE.name, *(role.name for role in self.roles)}, {user.name for user in self.users}
-        if len(roles) == len(self.roles):
+        if len(roles) == len(self.roles):  # adding the name of the admin role has added nothing
             raise InvalidAccessRules(f"the role {ADMIN_ROLE.name} can't be changed")
         for user in self.users:
             if missing := sorted(set(user.roles) - roles):
@@ -328,7 +327,6 @@ class AccessRules:
         return {"users": self.users, "roles": roles, "tokens": self.tokens}
 
     def permissions(self) -> Mapping[str, Permissions]:
-        """The permissions of each user, by name."""
         return PermissionsByUser(self)
 
     def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":  # noqa: C901 - a case for each kind
@@ -418,7 +416,6 @@ class PermissionsByUser(Mapping[str, Permissions]):
 
 
 def permissions_of(user: str, grants: Iterable[Grant]) -> Permissions:
-    """The permissions of a user with these grants."""
     prefixes: dict[Right, list[bytes]] = {right: [] for right in Right}
     for grant in grants:
         for right in Right if grant.right is Right.ADMIN else (grant.right,):

@@ -58,7 +58,7 @@ class RingOrder:
         """Returns all nodes, each once, in the order in which the ring has them after a point."""
         start = bisect_right(self.points, point)
         seen = set()
-        for at in range(start - len(self.owners), start):
+        for at in range(start - len(self.owners), start):  # negative indexes wrap around the ring
             owner = self.owners[at]
             if owner not in seen:
                 seen.add(owner)
@@ -67,7 +67,6 @@ class RingOrder:
                     return
 
     def restricted_to(self, nodes: set[int]) -> "RingOrder":
-        """Returns the ring with the points of these nodes only."""
         kept = [at for at, owner in enumerate(self.owners) if owner in nodes]
         return RingOrder([self.points[at] for at in kept], [self.owners[at] for at in kept], len(nodes))
 
@@ -110,7 +109,7 @@ class Allocation:
         self._receivers = receivers
         self._shares = [float(share) for share in shares]
         self._held: list[dict[int, None]] = [{} for _ in shares]  # used as a set that keeps the order of insertion
-        self._newly_held: list[dict[int, None]] = [{} for _ in shares]
+        self._newly_held: list[dict[int, None]] = [{} for _ in shares]  # gained in this run, so free to move again
         for partition, nodes in enumerate(kept):
             for node in nodes:
                 self._held[node][partition] = None

@@ -19,10 +19,7 @@ StepsFrom: TypeAlias = Callable[[int, Container[int]], Iterator[ChainStep]]
 
 
 def shortest_chain(start: int, steps_from: StepsFrom, is_goal: Callable[[int], bool]) -> list[ChainStep]:
-    """Returns the steps from `start` to the nearest goal, by breadth-first search. Empty if no goal can be reached.
-
-    No partition occurs twice.
-    """
+    """The steps from `start` to the nearest goal, by breadth-first search, with no partition twice. Empty if none."""
     chains: dict[int, list[ChainStep]] = {start: []}
     queue = [start]
     for node in queue:

@@ -110,10 +110,7 @@ class TopologyChange:
 
 
 def admit(topology: Topology, new_nodes: Sequence[NodeDescriptor], replaced_ids: Collection[str] = ()) -> Topology:
-    """Adds nodes as JOINING and gives them their share of replicas. The nodes in `replaced_ids` become REMOVED.
-
-    Raises InvalidTopology if the id of a new node has been used before.
-    """
+    """Adds JOINING nodes with their replicas; `replaced_ids` become REMOVED. Raises InvalidTopology for a used id."""
     for node in new_nodes:
         if topology.node(node.id) is not None:
             raise InvalidTopology(f"the node id {node.id} is already in use")
@@ -123,10 +120,7 @@ def admit(topology: Topology, new_nodes: Sequence[NodeDescriptor], replaced_ids:
 
 
 def decommission(topology: Topology, node_id: str) -> Topology:
-    """Makes a node LEAVING: its replicas move to other nodes, then it becomes REMOVED.
-
-    Raises TopologyChangeRefused.
-    """
+    """Makes a node LEAVING: its replicas move away, then it becomes REMOVED. Raises TopologyChangeRefused."""
     node = _active_node(topology, node_id)
     if node.state is NodeState.LEAVING:
         return topology
@@ -314,12 +308,12 @@ def _with_placement(
     cordoned = {node.id for node in topology.nodes if node.cordoned}
     joining = {node.id for node in topology.nodes if node.state is NodeState.JOINING}
     holders = dict(topology.moving)
-    previous: list[tuple[str, ...]] = []
+    previous: list[tuple[str, ...]] = []  # for each group, the nodes that `place` should keep, the best first
     for group in topology.groups:
         targets, held = topology.targets_of(group), holders.get(group, ())
         if not keeps_holders:
             preferred = (*targets, *(each for each in held if each not in cordoned))
-        elif joining.intersection(targets).difference(held):
+        elif joining.intersection(targets).difference(held):  # a move to a JOINING node continues
             preferred = (*targets, *held)
         else:
             preferred = (*(each for each in targets if each in held), *held, *targets)

@@ -92,10 +92,7 @@ def initial_topology(
 def place_system_voters(
     nodes: Sequence[NodeRecord], replication_factor: int, previous: Sequence[str] = ()
 ) -> tuple[str, ...]:
-    """Returns the voters of the system group, by the rules of `place`.
-
-    There are 5, 3 or 1 of them: the largest of these numbers that is not above the number of replicas of a partition.
-    """
+    """The voters of the system group, by the rules of `place`: 5, 3 or 1, at most as many as a partition's replicas."""
     for count in sorted(SYSTEM_VOTER_COUNTS, reverse=True):
         if count <= replication_factor or count == 1:
             voters = place(nodes, 1, count, (tuple(previous),))[0]
@@ -138,7 +135,6 @@ def partition_shortage(nodes: int, partitions: int) -> str:
 
 
 def eligible_count(topology: Topology) -> int:
-    """Returns the number of nodes that may hold replicas."""
     return len(_eligible(topology.nodes))
 
 
@@ -204,7 +200,7 @@ def _shares(
     partitions = len(kept)
     loads = Counter(chain.from_iterable(kept))
     cordoned = {at: Fraction(loads[at], partitions) for at, node in enumerate(nodes) if node.cordoned}
-    partitions_of = Counter(map(id, spreads))
+    partitions_of = Counter(map(id, spreads))  # by identity, because `_spreads` shares its objects
     distinct = {id(spread): spread for spread in spreads}
     division = ReplicaDivision(
         [node.weight for node in nodes], [(spread, partitions_of[key]) for key, spread in distinct.items()], cordoned

@@ -43,11 +43,7 @@ class LoadChange:
 
 @dataclass(frozen=True, slots=True)
 class TopologyPlan:
-    """The effect of a topology change.
-
-    `bytes` is the total amount that the moves copy, `seconds` the minimum duration. `warnings` are for people, and
-    describe the topology after the change.
-    """
+    """The effect of a change: the `bytes` copied, the minimum `seconds`, and `warnings` about the new topology."""
 
     moves: tuple[ReplicaMove, ...]
     loads: tuple[LoadChange, ...]
@@ -105,10 +101,7 @@ def with_added_nodes(topology: Topology, number: int) -> Topology:
 
 
 def _bytes_of_busiest_node(moves: Iterable[ReplicaMove], held: NodesByGroup, after: Topology) -> int:
-    """Returns the largest number of bytes that one node sends or receives.
-
-    The leader sends the snapshots. If it is removed by the change, the next holder does.
-    """
+    """The most bytes that one node sends or receives. The leader sends, or the next holder if that is removed."""
     sent: Counter[str] = Counter()
     received: Counter[str] = Counter()
     for move in moves:

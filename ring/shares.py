@@ -35,7 +35,6 @@ class ReplicaDivision:
     cordoned_shares: Mapping[int, Fraction]
 
     def shares(self) -> list[Fraction]:
-        """Returns the fair share of each node."""
         spread = self.spreads[0][0]
         shares = [self.cordoned_shares.get(node, Fraction(0)) for node in range(len(self.weights))]
         total = self._mean([(rules.replicas, rules.replicas) for rules, _ in self.spreads])[0]
@@ -61,15 +60,16 @@ class ReplicaDivision:
         }
         cordoned = {place: self._cordoned_share(nodes) for place, nodes in places.items()}
         open_places = [place for place in places if weights[place]]
-        left = [_reduced(bounds[place], cordoned[place]) for place in open_places]
-        rest = max(Fraction(0), total - sum(cordoned.values()))
-        divided = fair_shares([weights[place] for place in open_places], left, rest)
+        open_bounds = [_reduced(bounds[place], cordoned[place]) for place in open_places]
+        open_total = max(Fraction(0), total - sum(cordoned.values()))
+        divided = fair_shares([weights[place] for place in open_places], open_bounds, open_total)
         return cordoned | {place: cordoned[place] + share for place, share in zip(open_places, divided, strict=True)}
 
     def _cordoned_share(self, nodes: Iterable[int]) -> Fraction:
         return sum((self.cordoned_shares[node] for node in nodes if node in self.cordoned_shares), Fraction(0))
 
     def _mean(self, bounds: Sequence[Bounds]) -> tuple[Fraction, Fraction]:
+        """The mean of one bound per entry of `spreads`, weighted by their numbers of partitions."""
         counts = [count for _, count in self.spreads]
         lowest, highest = (Fraction(sum(map(mul, end, counts))) / sum(counts) for end in zip(*bounds, strict=True))
         return lowest, highest
@@ -81,11 +81,7 @@ def _reduced(bound: Bounds, amount: Fraction) -> Bounds:
 
 @dataclass(frozen=True, slots=True)
 class _HostBounds:
-    """The bounds of the hosts of a zone.
-
-    A `part` of the partitions has one more replica in the zone than the others. `above` applies to them, and `below` to
-    the others.
-    """
+    """The bounds of a zone's hosts: `above` for the `part` of partitions with one more replica there, else `below`."""
 
     below: Mapping[int, tuple[int, int]]
     above: Mapping[int, tuple[int, int]]

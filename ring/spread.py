@@ -6,6 +6,10 @@ evenly over the zones, and within these limits evenly over the hosts.
 The rules follow from costs. Each possible replica has the cost (replicas before it in its zone, replicas before it on
 its host), and a partition uses the places with the lowest costs. Places below the highest used cost are required. Among
 those with exactly that cost any choice is allowed.
+
+Take three replicas, a zone A with two nodes on one host, and a zone B with two hosts of one node. Replicas in A cost
+(0, 0) and (1, 1), and in B (0, 0) and (1, 0). The cheapest three put one in A and two in B. If A had two hosts, both
+second replicas would cost (1, 0). Each zone would then have the bounds 1 to 2, and be *flexible*.
 """
 
 from collections import Counter
@@ -22,10 +26,7 @@ Cost: TypeAlias = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class PlaceBounds:
-    """The minimum and the maximum number of replicas of one partition in each place, which is a zone or a host.
-
-    `required` is the sum of the minimums.
-    """
+    """The fewest and most replicas of a partition in each place (zone or host). `required` sums the minimums."""
 
     bounds: Mapping[int, tuple[int, int]]
     required: int
@@ -38,7 +39,7 @@ class PlaceBounds:
             place: (sum(cost < highest_used for cost in ascending), sum(cost <= highest_used for cost in ascending))
             for place, ascending in costs.items()
         }
-        if sum(highest for _, highest in bounds.values()) == count:
+        if sum(highest for _, highest in bounds.values()) == count:  # all tied places are needed, so there is no choice
             bounds = {place: (highest, highest) for place, (_, highest) in bounds.items()}
         return PlaceBounds(bounds, sum(lowest for lowest, _ in bounds.values()))
 
@@ -106,12 +107,12 @@ class SpreadRules:
         """Whether a partition may have replicas on these nodes, and can still be completed by adding others."""
         if self.allows_any:
             return True
-        needed = self.zones.required
+        needed = self.zones.required  # the replicas that must still be added: at first each zone's minimum
         for zone, present in Counter([self.zone_of[node] for node in replicas]).items():
             final = self._final_count(zone, present, replicas)
             if final is None:
                 return False
-            needed += final - present - self.zones.bounds[zone][0]
+            needed += final - present - self.zones.bounds[zone][0]  # what this zone lacks, in place of its minimum
         return needed <= self.replicas - len(replicas)
 
     def allows_replacement(self, replicas: Sequence[int], old: int, new: int) -> bool:
@@ -159,5 +160,6 @@ def _host_costs(size: int) -> list[Cost]:
 
 
 def _zone_costs(host_sizes: Mapping[int, int], replicas: int) -> list[Cost]:
+    """The costs of a zone's first replicas, each on the least used host: sizes 2 and 1 give (0, 0), (1, 0), (2, 1)."""
     on_hosts = nsmallest(replicas, chain.from_iterable(range(size) for size in host_sizes.values()))
     return list(enumerate(on_hosts))

@@ -199,7 +199,6 @@ class Topology:
 
     @property
     def preferred_leaders(self) -> dict[int, str]:
-        """The id of the preferred leader of each group."""
         return {group: self.targets_of(group)[0] for group in self.groups}
 
     @property
@@ -225,10 +224,7 @@ class Topology:
                 raise InvalidTopology(f"the node {node.name} is missing, or has changed after its removal")
 
     def to_json(self) -> bytes:
-        """Encodes the topology as canonical JSON: equal topologies have equal encodings.
-
-        Keys are sorted, and there are no spaces. Targets and voters are indexes into `nodes`.
-        """
+        """Canonical JSON, with sorted keys and no spaces. Targets, voters and holders are indexes into `nodes`."""
         position = {node.id: at for at, node in enumerate(self.nodes)}
         document = {
             **{field.name: getattr(self, field.name) for field in fields(self)},
@@ -328,6 +324,7 @@ def _check_size(topology: Topology) -> None:
     """Rejects a topology whose JSON might exceed the maximum. A character of a node's texts takes at most 2 bytes."""
     characters = sum(len(text) for node in topology.nodes for text in astuple(node) if isinstance(text, str))
     replicas = sum(map(len, topology.targets)) + sum(len(holders) + 3 for _, holders in topology.moving)
+    # The constants estimate JSON's names, punctuation and numbers. An index of a node takes 4 digits and a comma.
     bound = 10_000 + 2 * characters + 200 * len(topology.nodes) + 5 * replicas + 3 * topology.partitions
     bound += topology.access.encoded_bytes
     bound += sum(100 + 2 * len(quota.prefix) for quota in topology.quotas)

@@ -26,7 +26,6 @@ class BroadcastQueue:
         return len(self._entries)
 
     def put(self, update: MemberUpdate) -> None:
-        """Adds an update, and removes an older one of the same member."""
         self._number += 1
         self._entries[update.member.node.id] = _Entry(update, 0, self._number)
 
@@ -34,10 +33,7 @@ class BroadcastQueue:
         self._entries.pop(node_id, None)
 
     def take(self, count_max: int, transmissions_max: int) -> tuple[MemberUpdate, ...]:
-        """Returns the updates for one message: those with the fewest transmissions first, and of these the newest.
-
-        An update is removed after `transmissions_max` messages.
-        """
+        """The updates for one message: least sent, then newest first. Each leaves after `transmissions_max` of them."""
         if not self._entries:
             return ()
         chosen = sorted(self._entries.values(), key=lambda entry: (entry.transmissions, -entry.number))[:count_max]

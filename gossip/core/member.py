@@ -92,8 +92,7 @@ class MemberUpdate:
 def merge_members(left: Member, right: Member) -> Member:
     """Returns the newer of two records of one node.
 
-    Records with the same rank are equal unless a node sends wrong data. Then the choice is arbitrary,
-    but the same on all nodes.
+    Records of one rank are equal unless a node sends wrong data. Then the choice is arbitrary, but the same everywhere.
     """
     assert left.node.id == right.node.id, "records of different nodes can't be merged"
     return max(left, right, key=_total_order)

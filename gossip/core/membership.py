@@ -2,7 +2,9 @@
 
 It does no I/O and reads no clock, so the simulator runs the same code. `agent` carries out the effects. See
 docs/internals/network.md. A *claim* is an update that only its member can confirm (claims.py). A *report* says what a
-node's disk held, and exposes a process that runs on a copy or an old state of that disk (ports.py).
+node's disk held, and exposes a process that runs on a copy or an old state of that disk (ports.py). A *probe* pings a
+member, and then asks *relays* to. If none reaches it, it is SUSPECT, and DEAD unless it refutes that in time by raising
+its *incarnation*.
 """
 
 from collections.abc import Iterable
@@ -141,7 +143,6 @@ class Membership:
 
     @property
     def local(self) -> Member:
-        """The local member, as it is sent to others."""
         return self._local
 
     @property
@@ -376,7 +377,7 @@ class Membership:
     # Piggybacked updates
 
     def _updates_for(self, peer: str) -> tuple[MemberUpdate, ...]:
-        return self._with_suspicion_of(peer, self._take_updates(PIGGYBACK_UPDATES_MAX - 1))
+        return self._with_suspicion_of(peer, self._take_updates(PIGGYBACK_UPDATES_MAX - 1))  # room for the suspicion
 
     def _with_suspicion_of(self, peer: str, updates: tuple[MemberUpdate, ...]) -> tuple[MemberUpdate, ...]:
         """Puts a suspicion of the receiver first, so that it can refute at once (Lifeguard's buddy system)."""

@@ -69,10 +69,7 @@ class PingReqAck:
 
 @dataclass(frozen=True, slots=True)
 class PushPull:
-    """The digests of all members that the sender knows with `after` < node id <= `until`.
-
-    If `until` is empty, the range has no upper bound.
-    """
+    """The digests of all members that the sender knows with `after` < node id <= `until` (empty: no upper bound)."""
 
     sender: Member
     after: OptionalNodeId
@@ -82,10 +79,7 @@ class PushPull:
 
 @dataclass(frozen=True, slots=True)
 class PushPullAck:
-    """The answer to PushPull: the members that are newer here, and the ids of those that are newer at the sender.
-
-    The answer includes node ids up to `covered`. If `covered` is empty, it includes all.
-    """
+    """The answer to PushPull: members newer here, and ids newer at the asker, up to the id `covered` (empty: all)."""
 
     sender: Member
     updates: Updates

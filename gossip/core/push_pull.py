@@ -20,20 +20,17 @@ class PushPullView:
 
     def page(self, after: str) -> PushPull:
         """The request for the members with ids greater than `after`."""
-        rest = (update for node_id, update in self._updates.items() if node_id > after)
-        updates = list(islice(rest, DIGESTS_MAX + 1))
+        later = (update for node_id, update in self._updates.items() if node_id > after)
+        updates = list(islice(later, DIGESTS_MAX + 1))
         digests = tuple(digest_of(update.member) for update in updates[:DIGESTS_MAX])
         until = digests[-1].node_id if len(updates) > DIGESTS_MAX else ""
         return PushPull(self._local, after, until, digests)
 
     def answer(self, request: PushPull) -> PushPullAck:
-        """Returns the members that are newer here, and the ids of those that are newer at the requesting node.
-
-        `covered` is the last id that the answer includes if there are too many members for one message.
-        """
+        """Compares a page of digests. If the newer members don't fit one message, it ends early, at `covered`."""
         digests = {digest.node_id: digest for digest in request.digests}
-        rest = ((node_id, update) for node_id, update in self._updates.items() if node_id > request.after)
-        in_page = [update for node_id, update in rest if not request.until or node_id <= request.until]
+        later = ((node_id, update) for node_id, update in self._updates.items() if node_id > request.after)
+        in_page = [update for node_id, update in later if not request.until or node_id <= request.until]
         newer = [update for update in in_page if self._is_newer(update.member, digests)]
         covered = newer[UPDATES_MAX - 1].member.node.id if len(newer) > UPDATES_MAX else request.until
         wanted = tuple(

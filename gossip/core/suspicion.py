@@ -35,7 +35,7 @@ def suspicion_timeout_s(members: int, confirmations: int, config: GossipConfig) 
 def confirmations_needed(members: int, config: GossipConfig) -> int:
     """k: the confirmations that reduce the timeout to its minimum. 0 if there are too few members to give them."""
     k = config.suspicion_confirmations
-    return k if members - 2 >= k else 0
+    return k if members - 2 >= k else 0  # not the suspect, nor the first reporter
 
 
 class Suspicion:

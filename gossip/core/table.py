@@ -43,7 +43,6 @@ class MemberTable:
         return (member for member in self.members() if member.state in states)
 
     def put(self, update: MemberUpdate) -> None:
-        """Stores an update in place of the previous one of its member."""
         before = self.member(update.member.node.id)
         self._updates[update.member.node.id] = update
         self._reachable_count += _reachable(update.member) - _reachable(before)

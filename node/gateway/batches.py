@@ -1,4 +1,9 @@
-"""Runs batches: the reads of each partition in one request, and its mutations in as few commands as possible."""
+"""Runs batches: the reads of each partition in one request, and its mutations in as few commands as possible.
+
+A mutation uses its own request id, or else the `shared_id`: the batch's id, or a random one if it has none. Mutations
+with the same id and partition form a command, whose id `command_id` derives: `id`, then `id/1` once that is full.
+Commands run concurrently, unless they share a key or are `_linked`. *Work* is a CPU estimate, in parsed bytes (P8).
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -77,7 +82,6 @@ class BatchCommand(msgspec.Struct):
     has_patches: bool = False
 
     def command(self) -> Command:
-        """The command for the log."""
         operations = b"".join(self.operations)
         return Command(
             self.request_id,
@@ -142,13 +146,13 @@ class BatchInProgress:
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
-        unanchored: dict[int, list[BatchCommand]] = {}
+        unanchored: dict[int, list[BatchCommand]] = {}  # with an id from the caller, but no anchor
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
                 if each.anchor in NO_ANCHORS and (request.request_id or not each.request_id.startswith(shared_id)):
                     unanchored.setdefault(each.partition, []).append(each)
-        anchoring = [(some, by_partition.pop(partition)) for partition, some in unanchored.items()]
+        anchoring = [(lacking, by_partition.pop(partition)) for partition, lacking in unanchored.items()]
         independent: list[BatchCommand] = []
         ordered: list[list[BatchCommand]] = []
         for commands in by_partition.values():
@@ -170,8 +174,8 @@ class BatchInProgress:
         topology = self._topology()
         partitions, work = topology.partitions, 0
         checking = Slice(work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
-        light_work = CHECKING_WORK_MAX // per_slice(OPERATION_WORK)
-        step_work = CHECKING_WORK_MAX // 8
+        light_work = CHECKING_WORK_MAX // per_slice(OPERATION_WORK)  # 128 light operations fill a slice
+        step_work = CHECKING_WORK_MAX // 8  # the slice, which reads the clock, is asked only this often
         for position, operation in enumerate(request.operations):
             if position and work >= step_work:
                 if checking.spend(work):
@@ -253,8 +257,8 @@ class BatchInProgress:
         Partitions are read concurrently, each within its own byte budget. Those that need more then take turns. The
         first record that does not fit ends all reading.
         """
-        share = self._bytes_max * READ_OVERCOMMIT // min(len(self._reads), READS_PER_WAVE)
-        if unread := await self._read_within(share, partition, stale, items):
+        budget = self._bytes_max * READ_OVERCOMMIT // min(len(self._reads), READS_PER_WAVE)
+        if unread := await self._read_within(budget, partition, stale, items):
             async with self._large_read:
                 unread = await self._read_within(self._bytes_max, partition, stale, unread)
                 self._is_full |= bool(unread)
@@ -339,7 +343,10 @@ class BatchInProgress:
             await self._run_independent(commands)
 
     def _linked(self, commands: Sequence[BatchCommand]) -> list[int]:
-        """The positions of the commands with the caller's id, if several. Only the first would detect a reused id."""
+        """The positions of the commands whose ids derive from `_callers_id`; empty unless there are several.
+
+        If another batch has used that id, perhaps only the first detects it, so the others must wait for its verdict.
+        """
         if not self._callers_id:
             return []
         positions = [
@@ -353,7 +360,6 @@ class BatchInProgress:
         return bool(self._linked(commands)) or have_common_key(commands)
 
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
-        """Run the commands of one partition in their order."""
         topology, group = self._topology(), group_of_partition(commands[0].partition)
         proposed = [each.command() for each in commands]
         linked = self._linked(commands)
@@ -386,7 +392,6 @@ class BatchInProgress:
                 await filling.pause()
 
     def _fill(self, command: BatchCommand, applied: Applied | RingholdError, topology: Topology) -> None:
-        """Fill the results of the mutations of a command."""
         try:
             if isinstance(applied, RingholdError):
                 raise applied

@@ -277,7 +277,7 @@ class Gateway:
             except ValueError as error:
                 raise unreadable("the outcome of the command", error) from error
             response = mutation.response(version=result.version, header=header, previous=previous)
-        else:  # a plain write: one command, which the submitter passes to the router
+        else:  # a plain write: the submitter only passes it to the router, unless it must claim a unique value
             request_id, topology = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._topology()
             operation, owner = operation_of(request, self.limits), owner_at(topology.feature_level, user)
             check_enabled(operation, topology.feature_level)
@@ -363,8 +363,7 @@ class Gateway:
     ) -> kv_pb2.ResolveResponse:
         """Determine the outcome of an earlier request and make it final.
 
-        Raises Unavailable or Overloaded if the outcome is still unknown; the call can be repeated. Raises
-        InvalidRequest.
+        Raises Unavailable or Overloaded if it is still unknown, so that the call can be repeated, and InvalidRequest.
         """
         self.limits.check_key(request.key)
         self.limits.check_resolvable(request.request_id, request.anchor)
@@ -375,7 +374,7 @@ class Gateway:
         applied = await self.router.propose(group := group_of_partition(partition), command, deadline)
         check_answered(applied)
         outcome = read_outcome(applied)
-        if note_in(outcome) is not None:
+        if note_in(outcome) is not None:  # a PatchFirst, whose outcome is in the partition of its record
             notes = Notes(router=self.router, key=request.key, request=command, topology=topology, deadline=deadline)
             outcome = await notes.final_outcome(outcome)
         completed = await self.coordinator.with_results(group, outcome, deadline)
@@ -385,14 +384,18 @@ class Gateway:
     async def get_by_index(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.GetByIndexResponse:
-        """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
+        """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest.
+
+        Control passes through two callbacks. The coalescer calls `_index_page`, perhaps once for several lookups. There
+        the planner calls `index_page` with a plan, and again with a new one if its catalog of indexes was outdated.
+        """
         response: kv_pb2.GetByIndexResponse = await self.coalescer.page(self._index_page, request, deadline, user)
         return response
 
     async def _index_page(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None
     ) -> kv_pb2.GetByIndexResponse:
-        """Plan the query, and let `index_page` read a page by that plan. The coalescer may merge similar calls."""
+        """Plan the query, and read a page by that plan. `offers_shares` invites the client to merge pages itself."""
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
         answer = partial(index_page, self._pipeline, request, topology, deadline, user)
@@ -482,8 +485,7 @@ class Gateway:
     ) -> kv_pb2.BatchResponse:
         """Run all operations concurrently. Mutations of the same key keep their order.
 
-        An error of one operation is reported in its result and does not affect the others. Raises InvalidRequest if the
-        call as a whole exceeds a limit.
+        An operation's error goes into its own result. Raises InvalidRequest if the whole call exceeds a limit.
         """
         check_batch(request, self.limits)
         self.further_operations += max(0, len(request.operations) - 1)

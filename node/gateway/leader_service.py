@@ -62,7 +62,8 @@ Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
 class LeaderService:
     """Answers reads immediately, commands when they are applied, and queries when all rows are read.
 
-    `PeerService` calls the handlers. `read_now` and `propose_now` serve packed calls (router/forwarding.py).
+    `PeerService` calls `read` and `propose`, which return a coroutine if they need a task, and otherwise None.
+    `read_now` and `propose_now` serve *packed* calls, of which many share one compact message (router/forwarding.py).
     """
 
     def __init__(
@@ -192,7 +193,7 @@ class LeaderService:
     def _propose_checked(self, sent: Request, checked: Sequence[Checked], respond: Respond, timeout_s: float) -> None:
         request, loop = sent.propose, asyncio.get_running_loop()
         pending: list[asyncio.Future[Applied]] = []
-        after: ParsedCommand | None = None
+        after: ParsedCommand | None = None  # the predecessor, once a command may be logged without an outcome
         for group, encoded, command in checked:
             if request.in_order and pending and pending[-1].done():
                 outcome = pending[-1]  # it was rejected, and no later command may overtake it

@@ -173,7 +173,6 @@ def encode_catalog(differs: CatalogDiffers) -> QueryReply:
 
 
 def encode_still_sorting() -> QueryReply:
-    """Build the reply that tells the gateway to ask again, because the sort is still running."""
     return QueryReply(is_sorting=True)
 
 

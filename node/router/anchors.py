@@ -54,7 +54,10 @@ async def first_attempts_ms(
 
 
 def _anchor_ms(present_ms: int, following_ms: int, start_ms: int, now_ms: int) -> int:
-    """Choose the anchor from the notes of two periods. A note written within its own period is only a placeholder."""
+    """Choose the first attempt's time, from the notes of the present period and of the following one.
+
+    The present one counts only if it was written in the previous period; else it is a placeholder. Notes also expire.
+    """
     expired_ms = now_ms - DEDUPE_WINDOW_MS
     if expired_ms < present_ms < start_ms:
         return present_ms

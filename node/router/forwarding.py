@@ -196,7 +196,7 @@ def rows_in(reply: Reply, keys: Sequence[bytes], bytes_max: int) -> list[bytes |
 
 def applied_in(reply: Reply | PackedOutcome, position: int, group: int) -> Applied:
     """Return the outcome of a command from the reply of another node. Raises the error of a failed command."""
-    if isinstance(reply, tuple):
+    if isinstance(reply, tuple):  # packed: the outcome, the term, the log time and the changed bytes come first
         if not reply[0]:
             raise RequestLost("the reply has no outcome for the command")
         return Applied(reply[0], reply[1], reply[2], changed_bytes=reply[3])

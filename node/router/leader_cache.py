@@ -73,8 +73,7 @@ class LeaderCache:
     def update_topology(self, topology: Topology) -> None:
         """Store which nodes have replicas. Groups without a known leader get their preferred leader.
 
-        While a group is being moved, its previous nodes are included: one of them leads until a new replica has caught
-        up.
+        A moving group's previous nodes are included: one of them leads until a new replica has caught up.
         """
         moving = dict(topology.moving)
         self._replicas = {

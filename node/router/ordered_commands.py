@@ -50,7 +50,7 @@ async def run_in_order(
     A command that fails prevents the next ones, unless it is invalid. `linked` are the positions of commands whose ids
     derive from one id. If another request has used that of the first, the others get its outcome without running.
     """
-    checked_end = linked[0] + 1 if linked else 0
+    checked_end = linked[0] + 1 if linked else 0  # later commands wait for the verdict of the first linked one
     outcomes: list[Applied | RingholdError] = []
     unsettled: set[int] = set()  # the positions of commands that an attempt outside of the router may have applied
     while len(outcomes) < len(commands):
@@ -62,17 +62,17 @@ async def run_in_order(
                 own = iter(await run_in_order(router, submit, group, unlinked, deadline, ()))
                 return outcomes + [previous if position in linked else next(own) for position in rest]
             end = checked_end if start < checked_end else len(commands)
-            some = commands[start : min(end, start + ORDERED_COMMANDS_MAX)]
-            for command in some:
+            chunk = commands[start : min(end, start + ORDERED_COMMANDS_MAX)]
+            for command in chunk:
                 command.anchor_ms = command.anchor_ms or previous.log_time_ms
-            attempted = await attempt_in_order(router, group, some, deadline)
+            attempted = await attempt_in_order(router, group, chunk, deadline)
             unsettled.update(position for position, each in enumerate(attempted, start) if may_be_applied(each))
             for outcome in attempted:
                 if not isinstance(outcome, Applied) or outcome.outcome[0] not in FINAL_VERDICTS:
                     break  # the router retries it, and decides what its verdict means
                 router.report_changes(commands[len(outcomes)], outcome)
                 outcomes.append(outcome)
-        if len(outcomes) > start:
+        if len(outcomes) > start:  # else one command runs alone, with retries
             continue
         try:
             outcomes.append(await submit(group, commands[start], deadline))
@@ -145,7 +145,6 @@ async def propose_here(router: Router, group: int, commands: Sequence[Command], 
 
 
 def outcome_in(reply: Reply, position: int, group: int) -> Outcome:
-    """The outcome of a command in the reply of another node."""
     try:
         return applied_in(reply, position, group)
     except PEER_ERRORS as error:

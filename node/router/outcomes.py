@@ -1,4 +1,4 @@
-"""Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
+"""Decodes the outcomes of commands, whose first byte is the verdict, and turns all but APPLIED into errors."""
 
 from typing import NoReturn
 

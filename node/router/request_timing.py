@@ -80,5 +80,6 @@ def slowest_stages(outcomes: Iterable[asyncio.Future[Applied]]) -> CommitStages:
 def stages_in(reply: Reply | PackedOutcome) -> CommitStages:
     """The commit stages in a reply. All are 0 if the leader has not reported them."""
     if isinstance(reply, tuple):
+        # A packed outcome ends with the three stages.
         return CommitStages(*[each if 0 < each < inf else 0.0 for each in reply[-3:]])
     return CommitStages(*(each / MICROS_PER_S for each in reply.stages_us[: len(CommitStages._fields)]))

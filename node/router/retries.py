@@ -35,8 +35,7 @@ class RetryConfig:
     attempt_s_max: after this time the first attempt continues only while its node works (`Forwarder.is_working`). The
     time doubles after each attempt without an answer. A higher value delays retries, a lower one repeats work.
 
-    backoff_s_min, backoff_s_max: bounds of the pause between attempts, which doubles with each attempt, with full
-    jitter.
+    backoff_s_min, backoff_s_max: bounds of the pause between attempts, which doubles each time, with full jitter.
     """
 
     attempt_s_max: float = 1.0
@@ -63,10 +62,7 @@ class RetryPolicy:
         return min(OVERTIME_S_MAX, max(0.0, deadline - self.clock.now() - timeout_s))
 
     async def pause(self, failures: int, deadline: float) -> bool:
-        """Pause after a failed attempt; `failures` is the number of failed attempts before it.
-
-        Returns False immediately if no time is left for another attempt.
-        """
+        """Pause after a failed attempt that followed `failures` others. Returns False at once if no time is left."""
         bound_s = longest_pause_s(failures, self._config.backoff_s_min, self._config.backoff_s_max)
         pause_s = self._rng.uniform(0, bound_s)
         if self.clock.now() + pause_s >= deadline:
@@ -110,7 +106,6 @@ class Attempts:
         self.target = ""
 
     def timeout_s(self) -> float:
-        """The timeout of the next attempt."""
         size_bytes = 0 if self._command is None else len(self._command.operations)
         return self._policy.timeout_s(self._deadline, self._unanswered, size_bytes=size_bytes)
 

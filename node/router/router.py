@@ -73,10 +73,7 @@ Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
 
 @dataclass(slots=True)
 class Proposal:
-    """A command and its latest attempt, which went to `target`.
-
-    `has_gateway_anchor`: the anchor was chosen by the gateway, not by the client, so that it may be replaced.
-    """
+    """A command and its latest attempt, at `target`. Its anchor may be replaced only if `has_gateway_anchor`."""
 
     group: int
     command: Command
@@ -228,8 +225,7 @@ class Router:
     async def read_stale(self, group: int, keys: Sequence[bytes], deadline: float, bytes_max: int = 0) -> ReadAnswer:
         """Read rows from the replica on this node, or from the nearest other replica that answers.
 
-        Raises Unavailable if none answers in time, and DataLoss if all of them answer that they have no healthy
-        replica.
+        Raises Unavailable if none answers in time, and DataLoss if all answer that they have no healthy replica.
         """
         attempts = self._attempts(group, deadline)
         while True:
@@ -302,10 +298,9 @@ class Router:
             timer.cancel()
 
     def pick_target(self, group: int, is_reachable: IsReachable | None = None) -> str:
-        """Choose the target of the next attempt: this node if it is the leader, else the cached leader, if reachable.
+        """Choose the next target: this node if it leads, else the cached leader if reachable, else the next replica.
 
-        If the cached leader is unreachable, the next replica is chosen. `is_reachable`: a caller with many groups can
-        pass a cached function.
+        A caller with many groups can pass a cached `is_reachable`.
         """
         is_reachable = is_reachable or self.is_reachable
         if self._leads(group):
@@ -374,9 +369,9 @@ class Router:
         timeout_s = self.retry_policy.timeout_s(deadline, size_bytes=size_bytes)
         # These attempts end together. If one is stuck, the others must have time left to be retried alone.
         until = deadline if len(proposals) == 1 else (began_at + deadline) / 2
-        for leader, some in by_leader.items():
-            for start in range(0, len(some), COMMANDS_PER_REQUEST_MAX):
-                self._start_attempts(leader, some[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s, until)
+        for leader, led in by_leader.items():
+            for start in range(0, len(led), COMMANDS_PER_REQUEST_MAX):
+                self._start_attempts(leader, led[start : start + COMMANDS_PER_REQUEST_MAX], timeout_s, until)
         running = [each.attempt for each in proposals if not isinstance(each.attempt, Exception)]
         all_ended = asyncio.Event()
         call_when_done((attempt.future for attempt in running), all_ended.set)
@@ -521,7 +516,7 @@ class Router:
             self.report_changes(proposal.command, applied)
         if applied.outcome[0] != Verdict.APPLIED:
             check_anchor(applied, proposal.command)
-            check_room(applied)
+            check_room(applied)  # raises for a verdict after which the command can be repeated
             if applied.outcome[0] == Verdict.NEEDS_CLAIMS and proposal.command.step is None:
                 raise ClaimsNeeded(proposal, applied)
         return applied
@@ -536,8 +531,7 @@ class Router:
 def call_when_done(futures: Iterator[asyncio.Future[Any]], then: Callable[[], object]) -> None:
     """Call `then` when all futures are done.
 
-    It waits for one future at a time. Usually the others are done by then, because they share a group commit or a
-    message.
+    It waits for one at a time. Usually the others are done by then, because they share a group commit or a message.
     """
     for future in futures:
         if not future.done():
@@ -566,10 +560,7 @@ async def prefetch_records(groups: Groups, group: int, keys: Sequence[bytes], by
 async def read_waiting(
     groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
 ) -> ReadAnswer:
-    """Read as the leader: without a lease once a majority has confirmed it, and locked records once they are unlocked.
-
-    Raises NotLeader, RequestLost, KeysLocked.
-    """
+    """Read as leader, awaiting locks, and a majority if it has no lease. Raises NotLeader, RequestLost, KeysLocked."""
     await prefetch_records(groups, group, keys, bytes_max, timeout_s)
     try:
         if groups.has_read_lease(group):

@@ -60,10 +60,7 @@ class Question(ABC):
 
 
 async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: float, retry_until: float) -> list[int]:
-    """Ask in rounds until each group has answered once. Returns the groups that have not.
-
-    No round begins after `retry_until`, and none waits beyond `deadline`.
-    """
+    """Ask in rounds, the last begun by `retry_until` and ended by `deadline`. Returns the groups without an answer."""
     policy, clock = question.router.retry_policy, question.router.clock
     missing, rounds, unanswered = list(groups), 0, 0
     while missing:

@@ -1,7 +1,8 @@
 """The first phase of an *attempt* to commit: it takes all locks, and builds the command that decides in the home.
 
-Whatever a participant has reported travels in that command, so that the home partition cannot come to another result
-than the one for which the claims were taken. See docs/internals/transactions.md.
+Each partition's *part* locks its keys and *reports* whether its comparisons hold, and which unique entries each branch
+would gain. The reports travel in that command, so that the home partition cannot come to another result than the one
+for which the claims were taken. See docs/internals/transactions.md.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -51,7 +52,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     else:
         prepared = await parts.prepare_all(preparations)
     for each, (name, report) in zip(preparations, prepared, strict=True):
-        if each.share is None:
+        if each.share is None:  # it only locks keys, and has no operations to report on
             continue
         reports[each.group] = report
         gains = bool(report.then.gained or report.otherwise.gained)
@@ -65,7 +66,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     is_home_last = (not preparations or preparations[-1].group < plan.home) and not plan.wanted
     step.may_wait = plan.may_wait and is_home_last
 
-    if plan.wanted:
+    if plan.wanted:  # a plain command that needs claims, not a transaction
         decide.grants.extend(await claiming.claim_for_command(decide.then))
     elif gains_entries or plan.prepares_home:
         if plan.home not in reports:  # only with its report is the branch known

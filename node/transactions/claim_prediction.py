@@ -96,7 +96,7 @@ def possible_inserts(transaction: Sequence[Operation]) -> list[Operation]:
     existing: set[bytes] = set()
     for kind, key, rest in (*when, *then):
         condition = split_operation(kind, rest)[0]
-        if condition is not None and not condition.is_met(0):
+        if condition is not None and not condition.is_met(0):  # version 0 stands for a missing record
             existing.add(key)
     return [
         (kind, key, rest)

@@ -42,6 +42,7 @@ class AttemptClaims:
         self._locked: list[tuple[PartName, Sequence[bytes]]] = []
         """Each part with its entries."""
         self._stored: dict[bytes, Sequence[bytes]] = {}
+        """The keys that each locked claim named before this attempt."""
         self._predicted: dict[tuple[bytes, ...], Prepared] = {}
         """The parts of the predicted claims, by their entries."""
 

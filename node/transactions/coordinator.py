@@ -1,5 +1,8 @@
 """Runs the attempts of a request that needs several partitions, until one is decided, and finishes its parts (P16).
 
+An *attempt* prepares a *part*, which holds locks, in each partition involved (attempts.py). One command then stores the
+*decision* in the *home* partition, which commits. Last, a *finish* applies or aborts each part, and frees its locks.
+
 All that it keeps in memory only saves work: if this node fails, resolver.py of the others completes what it has begun.
 See docs/internals/transactions.md.
 
@@ -341,16 +344,12 @@ class Coordinator:
         return Decided(command, applied, outcome, decision)
 
     async def with_results(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
-        """Finish the parts that the outcome of a request commits, and add their results to those of the home.
-
-        None if a part no longer has its results. Raises PartUnfinished.
-        """
+        """Finish the parts that an outcome commits, and add their results; None if gone. Raises PartUnfinished."""
         return await self._with_results(home, outcome, self._decision_in(outcome), deadline)
 
     async def _with_results(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
-        """Do the work of `with_results`, given the `decision` in the outcome."""
         positions_of_parts = [part.positions for part in decision.parts[:]]
-        if not any(positions_of_parts):
+        if not any(positions_of_parts):  # no part has results, so the caller need not wait for the finishes
             if positions_of_parts:
                 self._in_background(self._finish(home, decision, self._finish_by()))
             return outcome
@@ -452,7 +451,7 @@ def plan_claims(needed: ClaimsNeeded) -> CommitPlan:
 
 
 def are_applied(outcomes: Iterable[Applied | RingholdError]) -> bool:
-    return {Applied}.issuperset(map(type, outcomes))
+    return {Applied}.issuperset(map(type, outcomes))  # none is an error
 
 
 def is_partition(group: int, topology: Topology) -> bool:

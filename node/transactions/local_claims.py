@@ -127,10 +127,7 @@ class LocalClaims:
         raise keys_locked()
 
     async def _agreeing_version(self, group: int, lookup: UniqueLookup) -> int | None:
-        """The version of the catalog, if the indexes are as assumed. Then rows may be read until the next await.
-
-        Raises NotLeader.
-        """
+        """The catalog's version, or None if the indexes differ. Read rows before the next await. Raises NotLeader."""
         if not self._groups.has_read_lease(group) and not await self._local_queries.readable([group]):
             raise self._replica_set.not_leader(group)
         machine = self._groups.state_machine(group)

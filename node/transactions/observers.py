@@ -194,13 +194,13 @@ class ObservedQuery:
 
     def covers(self, stored_key: bytes) -> bool:
         """Whether a stored key is in the ranges. A POSTPONED key stands for all possible entries of its record."""
-        kind, rest = stored_key[0], stored_key[PREFIX_BYTES:]
+        kind, suffix = stored_key[0], stored_key[PREFIX_BYTES:]
         if not self._index_name:
-            return kind == Kind.ROW and is_in_ranges(rest, self.ranges) and self.includes(rest)
-        if kind == Kind.INDEX and rest.startswith(self._index_name):
-            pair = rest[len(self._index_name) :]
+            return kind == Kind.ROW and is_in_ranges(suffix, self.ranges) and self.includes(suffix)
+        if kind == Kind.INDEX and suffix.startswith(self._index_name):
+            pair = suffix[len(self._index_name) :]
             return is_in_ranges(pair, self.ranges) and self.includes(pair.partition(END)[2])
-        return kind == Kind.POSTPONED and self.includes(rest)
+        return kind == Kind.POSTPONED and self.includes(suffix)
 
 
 @dataclass(slots=True, kw_only=True)

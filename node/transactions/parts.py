@@ -1,4 +1,7 @@
-"""Prepares the *parts* of one attempt of a transaction, each in one partition, and tracks which may hold locks."""
+"""Prepares the *parts* of one attempt of a transaction, each in one partition, and tracks which may hold locks.
+
+The *home* partition decides each part's *fate*: to apply one branch, or to abort. A *finish* carries that out.
+"""
 
 import random
 from collections.abc import Container, Iterable, Sequence
@@ -72,7 +75,6 @@ class AttemptParts:
         return self.names_besides(())
 
     def names_besides(self, ids: Container[bytes]) -> list[PartName]:
-        """The `names` of all parts except those with these ids."""
         prepares = self._prepares.items()
         return [name_of(group, command) for each, (group, command) in prepares if each not in ids and command.anchor_ms]
 

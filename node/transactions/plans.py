@@ -61,8 +61,8 @@ class ProbedClaim(NamedTuple):
 class CommitPlan:
     """What the attempts of one request have in common, and what they have learned.
 
-    `command` has the home's operations. `shares` are by group, with the home's, and empty unless the request is a
-    transaction. `keys` are those of all operations.
+    `command` has the home's operations. `shares` has each group's operations, also the home's, and is empty
+    unless the request is a transaction. `keys` are those of all operations.
     """
 
     home: int
@@ -142,7 +142,7 @@ def plan_transaction(
         shares[group] = PartitionOperations(encoded, len(own), has_patches, (list(then), list(otherwise)))
     assert home in shares, "the first key belongs to an operation"
     share, only_reads = shares[home], kinds <= READING_KINDS
-    may_compare_versions = CHECK | CONDITIONAL in kinds and not only_reads
+    may_compare_versions = CHECK | CONDITIONAL in kinds and not only_reads  # `|` forms one opcode
     return CommitPlan(
         home=home,
         command=msgspec.structs.replace(
@@ -163,7 +163,7 @@ def plan_across_shards(
     when, then, otherwise = lists
     compared = [each for each in when if each[0] != CHECK_RANGES]
     tokens = len(when) - len(compared)
-    plan = plan_transaction(request, keys[:-tokens], (compared, then, otherwise), partitions)
+    plan = plan_transaction(request, keys[:-tokens], (compared, then, otherwise), partitions)  # without their keys
     plan.is_ordered_early = True
     return plan
 

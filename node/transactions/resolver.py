@@ -77,6 +77,7 @@ class Resolver:
     def _decisions_for_round(self, decisions: Sequence[Decision]) -> list[Decision]:
         """The decisions for one round. Each round starts elsewhere: the first may wait for a partition that is down."""
         self._rounds += 1
+        # Each round starts a quarter of PARTS_PER_ROUND_MAX further on.
         start, size = self._rounds * PARTS_PER_ROUND_MAX // 4 % len(decisions), 0
         chosen: list[Decision] = []
         for decision in (*decisions[start:], *decisions[:start])[:FORGOTTEN_MAX]:

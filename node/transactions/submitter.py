@@ -1,4 +1,4 @@
-"""Runs commands that write records: through the router, and through the coordinator if they need claims.
+"""Passes writes of one partition, even a plain Set, to the router, and on to the coordinator if they need claims.
 
 Only a partition knows that a command would give a record a new entry in a unique index. The router reports that, and
 the coordinator uses the router for its steps, so this layer stands above both. See docs/internals/transactions.md.
@@ -22,7 +22,6 @@ class Submitter:
         self._coordinator = coordinator
 
     async def submit(self, group: int, command: Command, deadline: float) -> Applied:
-        """See `Router.propose`."""
         try:
             return await self.router.propose(group, command, deadline)
         except ClaimsNeeded as needed:
@@ -31,7 +30,7 @@ class Submitter:
     async def submit_many(
         self, commands: Iterable[tuple[int, Command]], deadline: float
     ) -> list[Applied | RingholdError]:
-        """See `Router.propose_many`. A command takes its claims while others are still retried."""
+        """Like `Router.propose_many`, except that a command takes its claims while others are still retried."""
         firsts = await self.router.attempt_many(commands, deadline)
         failed = {at: each for at, each in enumerate(firsts) if isinstance(each, FailedAttempt)}
         outcomes: dict[int, Applied | RingholdError] = {}

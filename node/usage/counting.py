@@ -97,7 +97,7 @@ class TreeCount:
         return self._round.answers
 
     def _add(self, page: UsagePage, tree: PrefixTree) -> None:
-        numbers = iter(page.totals)
+        numbers = iter(page.totals)  # three for each prefix, which `zip` takes in turn
         for prefix, records, record_bytes, index_bytes in zip(page.prefixes, numbers, numbers, numbers, strict=True):
             tree.totals_of(prefix).add(records, record_bytes, index_bytes)
             self.records += records

@@ -34,7 +34,6 @@ class UsagePages:
         self._local_queries = local_queries
 
     async def serve(self, request: Request) -> Reply:
-        """Answer another node."""
         return Reply(usage=await self.read(request.usage))
 
     async def read(self, request: UsageRequest) -> UsageReply:
@@ -75,7 +74,7 @@ class UsagePages:
                     page.next_key = key
                     break
                 room -= len(prefix) + PREFIX_OVERHEAD_BYTES
-                sums = totals[prefix] = [0, 0, 0]
+                sums = totals[prefix] = [0, 0, 0]  # records, their bytes, and index bytes
             record_bytes, index_bytes = sizes_of(len(key), split_expiry(payload)[0][ROW_HEAD_BYTES:])
             sums[0] += 1
             sums[1] += record_bytes

@@ -53,8 +53,6 @@ class SharedCount:
 
 
 class UsageCounts:
-    """The counts of this gateway."""
-
     def __init__(
         self,
         *,

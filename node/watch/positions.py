@@ -34,7 +34,7 @@ PAGE_BYTES_MAX = 512 * KIB
 
 
 class GroupChanges(NamedTuple):
-    """What a leader has answered; see GroupHistory in peer.proto."""
+    """A leader's answer: its latest `revision`, and changes. Its history lacks those up to `compacted`."""
 
     revision: int
     compacted: int

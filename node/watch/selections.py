@@ -77,7 +77,7 @@ def entries_of(change: StoredChange) -> list[tuple[str, bytes]]:
 class Watcher:
     """One watch. `positions` has the last revision that it has passed, for groups where that is not the tail's.
 
-    Only `Positions` changes them. The shell calls `enqueue` to tell the watcher's stream that it has something to do.
+    Only `Positions` changes them. The feed calls `enqueue` to tell the watcher's stream that it has something to do.
     A watch of an index keeps its request as `unresolved`, until it is known whether the index is declared.
     """
 

@@ -1,6 +1,6 @@
 """Serves streams of watches. See docs/internals/reasons.md.
 
-This is the shell of watch/watcher_turns.py: it waits, asks the leaders, and limits the watches of each caller.
+watcher_turns.py decides each step. This module does the I/O for it, and limits the watches of each caller.
 """
 
 import asyncio
@@ -126,7 +126,6 @@ class WatchStream:
         self.has_work.set()
 
     def remove(self, watch_id: int) -> None:
-        """End a watch, if there is one with this id."""
         if (watcher := self.watchers.get(watch_id)) is not None:
             self._watches.release(self._caller, watcher)
             self._turns.remove(watcher)

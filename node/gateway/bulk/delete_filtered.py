@@ -1,7 +1,8 @@
 """Deletes by a filter: each call deletes the keys in its token if they still match, and walks on to find more.
 
 Replicas parse no JSON, so they can't find these records themselves as they do for a plain range (delete_range.py). The
-gateway finds them by a *walk* in key order (key_walk.py), which misses no lasting match, and key_pages.py deletes them.
+gateway finds them by a *walk* in key order (key_walk.py), which misses no record that matches throughout, and
+key_pages.py deletes them.
 
 Meeting a record twice is harmless here, so a delete first follows the index order, and the walk finds only what has
 moved. If a command is too much work, the leader refuses it and the gateway deletes each record separately. The refusal

@@ -41,8 +41,6 @@ def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[byte
 
 
 class MatchDeletes:
-    """Deletes the records that index queries find."""
-
     def __init__(self, *, pipeline: Pipeline, planner: Planner, deletes: KeyPages) -> None:
         self._pipeline = pipeline
         self._scatter_gather = pipeline.scatter_gather
@@ -98,7 +96,7 @@ class MatchDeletes:
         limits = Recheck.of(test.where, test.filter).page_limits(self._scatter_gather.limits)
         keys: list[bytes] = []
         index_token, sweep = b"", pending.sweep
-        if pending.following or pending is start:
+        if pending.following or pending is start:  # `start`: the first page, or a restart after a rebuild
             index_checksum = plan_checksum(recheck_plan, request.query.WhichOneof("match") or "")
             spec = replace(page_spec(plan, limits.matches_max, pending.following, index_checksum), limits=limits)
             page = (await self._pipeline.page(selection, spec, context)).page

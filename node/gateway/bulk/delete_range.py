@@ -56,8 +56,6 @@ class RangeDeletePosition(msgspec.Struct, array_like=True):
 
 
 class RangeDeletes:
-    """Deletes ranges of keys in all partitions."""
-
     def __init__(self, *, router: Router, limits: Limits, rng: random.Random) -> None:
         self._router = router
         self._limits = limits
@@ -120,7 +118,7 @@ class RangeDeletes:
             if isinstance(applied, RingholdError):
                 raise applied
             results = applied_outcome(applied, changes=None).results
-            count += sum(result.version > 0 for result in results)
-            if results and (next_key := results[-1].row):
+            count += sum(result.version > 0 for result in results)  # version 0: nothing was deleted
+            if results and (next_key := results[-1].row):  # here `row` is the key at which to continue
                 cursors.append(PartitionCursor(cursor.partition, max(1, applied.log_time_ms), next_key))
         return count, cursors

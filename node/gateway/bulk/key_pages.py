@@ -112,8 +112,8 @@ def commands_of(position: PendingKeys, topology: Topology) -> list[KeysCommand]:
     commands: list[KeysCommand] = []
     for (group, anchor_ms), keys in by_group.items():
         for first in range(0, len(keys), MUTATIONS_PER_COMMAND_MAX):
-            some = keys[first : first + MUTATIONS_PER_COMMAND_MAX]
-            commands.append(KeysCommand(group, command_id(position.request_id, first), anchor_ms, some))
+            chunk = keys[first : first + MUTATIONS_PER_COMMAND_MAX]
+            commands.append(KeysCommand(group, command_id(position.request_id, first), anchor_ms, chunk))
     return commands
 
 
@@ -157,7 +157,7 @@ class KeyPages:
         for result in results:
             if result.refusal:
                 raise refusal_of(result, 0, user)
-        return sum(result.version > 0 for result in results)
+        return sum(result.version > 0 for result in results)  # version 0: nothing was deleted
 
     async def results(
         self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None

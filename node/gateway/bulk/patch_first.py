@@ -258,7 +258,7 @@ class FirstPatches:
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> FirstCall:
         criteria, limits = request.criteria, self._limits
-        check_enabled(encode_operation(NOTE, b"any"), topology.feature_level)
+        check_enabled(encode_operation(NOTE, b"any"), topology.feature_level)  # raises below the level of notes
         if not criteria.filter:  # often a variable that was not set
             raise invalid_filter("a patch needs a filter; {} matches all records")
         check_criteria(criteria, topology, limits)
@@ -341,7 +341,7 @@ class FirstPatches:
                         break
                     version = max(version, rival.version)
                 else:
-                    return Candidate(key, version)
+                    return Candidate(key, version)  # no rival has replaced this version, or is about to
                 if not is_gone:
                     break  # it may have another place now, or be changed through another gateway
             candidates = await self._first_matches(call)
@@ -360,6 +360,7 @@ class FirstPatches:
     async def _first_matches(self, call: FirstCall, factor: int = 1) -> list[Candidate]:
         """The first matches in order, enough for all rivals. Empty only if no record has matched throughout."""
         candidates_max = SKIPPING_CANDIDATES_MAX if call.request.skip_locked else CANDIDATES_MAX
+        # One and a half candidates for each running call, including this one.
         limit = min(3 * self._rivals.count(call.home_key) // 2 * factor, candidates_max, self._limits.page_items_max)
         while True:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)

@@ -63,7 +63,7 @@ class PageClaim(msgspec.Struct, array_like=True, frozen=True):
 
 
 class PatchPage(msgspec.Struct, array_like=True, frozen=True):
-    """The content of a page token. `following` is None after the last keys. A dry run has no turn and no keys."""
+    """A page token. `following` is None after the last keys. A dry run has no keys, and no claim as its `turn`."""
 
     pending: PendingKeys
     following: WalkPosition | None
@@ -71,10 +71,7 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
 
 
 async def refuse_filter_notation(merge: bytes) -> None:
-    """Refuse a patch in MongoDB's notation, which would store `$set` or `a.b` as a field of every match.
-
-    Null is allowed, because it removes such a field.
-    """
+    """Refuse MongoDB's notation, which would store `$set` or `a.b` as a field. Null may remove such a field."""
     members = await with_pauses(members_of(merge)) if merge else {}
     for name, remedy in MONGODB_UPDATES.items():
         if name in members and bytes(members[name]) != b"null":
@@ -88,8 +85,6 @@ async def refuse_filter_notation(merge: bytes) -> None:
 
 
 class MatchPatches:
-    """Patches the records that meet some criteria."""
-
     def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, pages: KeyPages) -> None:
         self._scatter_gather = scatter_gather
         self._planner = planner

@@ -35,8 +35,7 @@ Answer: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
 def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
     """Whether lookups like this one may be coalesced.
 
-    They are not if one leader can answer, or if the index serves only some values. A unique value needs its claim
-    (P19).
+    Not if one leader can answer, or if the index serves only some values. A unique value needs its claim (P19).
     """
     plan, definition = selection.plan, selection.plan.definition
     if definition is not None and (definition.unique or definition.filter is not None):
@@ -81,6 +80,7 @@ class LookupCoalescer:
         return response
 
     async def _page_of(self, lookup: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
+        """Join an open group of lookups, or open one and ask for all its members. Without its answer, ask alone."""
         shape = self._shapes.get(lookup.shape)
         if shape is None or shape.suspended_for:
             return await self._alone(lookup, ask)

@@ -51,7 +51,11 @@ Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 
 
 class Begun(msgspec.Struct, array_like=True, frozen=True):
-    """A count's position within a group (reading/continued_counts.py), and the numbers not yet reported."""
+    """A count's position within a group, and the numbers not yet reported (`pairs`, `values`, `indexes`).
+
+    `mark` names the method: BY_INDEX with the state of the group that was counted, or key order (BY_SORTING,
+    BY_SCANNING). `last` is the pair or key after which it continues. `beginnings` counts the starts in this group.
+    """
 
     group: Natural
     mark: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)] = BY_INDEX
@@ -206,6 +210,7 @@ async def _continued(
     begun: Begun,
     checksum: bytes,
 ) -> QueryResult:
+    """Count on in the group of `begun`. In index order, the leader starts over if its records have changed."""
     group, groups = begun.group, selection.plan.groups
     if group not in groups:
         raise page_token.damaged_token()

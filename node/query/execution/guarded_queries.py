@@ -1,8 +1,8 @@
 """Serves a Query within a transaction. Its *read token* lets the commit check that the result still holds (P16).
 
 The gateway reads all records in the ranges of the plan, and tests and sorts them itself. So the result is
-a function of just the keys and versions in the digest, whatever the plan is and whenever each was read. See
-docs/internals/transactions.md.
+a function of just the keys and versions that it has read, whatever the plan is and whenever each was read. The token
+holds the ranges and a digest of these. See docs/internals/transactions.md.
 
 Index entries of other shards or prefixes are skipped, but count toward the limit. If there are more than a few, the
 gateway also tries the range of the query's keys, and uses the smaller source.

@@ -93,7 +93,7 @@ async def index_page(
     describe(response, found, plan, topology, checksum)
     response.is_compound = fields > 1
     if may_be_coalesced(selection, context):
-        response.join_offer = b"\x01"
+        response.join_offer = b"\x01"  # any non-empty value lets clients coalesce such lookups
     if found.page.more:
         response.next_page_token = page_token.after_page(found.page, checksum)
     if request.stored_format:
@@ -131,7 +131,7 @@ def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
     if replace(source, bounds=bounds).before_keys != bounds.start:
         return bounds
     first = min(spec.test.key_prefixes)
-    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")
+    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")  # lowers the last byte
     return Bounds(bounds.start + before_first, bounds_of_keys(bounds, spec.test.key_prefixes).end)
 
 
@@ -161,7 +161,7 @@ async def _count(
 ) -> None:
     plan = selection.plan
     leading: list[int] = []
-    counted = 0
+    counted = 0  # how many leading fields group the count; 0 for a plain total
     if request.count_by_value:
         leading = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
         fields = len(plan.definition.fields) if plan.definition else 1

@@ -122,8 +122,8 @@ class KeyWalk:
         position = start or WalkPosition(0, len(groups))
         if len(position.last_key) > self._scatter_gather.limits.key_bytes_max:
             raise page_token.damaged_token()
-        while some := groups[position.done : position.done + position.span]:
-            keys, position = await self._step(some, position)
+        while asked := groups[position.done : position.done + position.span]:
+            keys, position = await self._step(asked, position)
             if keys or clock.now() >= stop_at:
                 return keys, position if position.done < len(groups) else None
         return [], None
@@ -132,7 +132,7 @@ class KeyWalk:
         spec = self._spec
         if position.must_scan and spec.source.index:
             return await self._scan(groups, position)
-        before_keys = spec.source.before_keys
+        before_keys = spec.source.before_keys  # None unless the entries are in key order, as those of one value
         if before_keys is None or len(spec.test.key_prefixes) > 1:
             return await self._read_at_once(groups, position)
         if spec.test.key_prefixes:  # so that no position is a hidden key
@@ -146,11 +146,11 @@ class KeyWalk:
         scan = QuerySpec(Source(NO_INDEX, spec.source.bounds), spec.limits, RecordTest(filter=spec.test.filter))
         if self._selection.criteria_prefix is None:
             scan = scan.with_source(declared=spec.source.declared).with_test(where=self._entry_conditions())
-        left = sorted(each for each in self.prefixes if each >= passed[: len(each)])
-        for prefix in left:
+        remaining = sorted(each for each in self.prefixes if each >= passed[: len(each)])
+        for prefix in remaining:
             part = scan.with_source(bounds=keys_with_prefix(prefix))
             keys, following = await self._read_by_key(groups, part, b"", position)
-            if keys and following.done > position.done and prefix != left[-1]:
+            if keys and following.done > position.done and prefix != remaining[-1]:  # only this prefix has ended
                 following = replace(position, last_key=keys[-1])
             if keys or following.done == position.done:
                 return [key for key in keys if not tag or has_hash_tag(key, tag)], following
@@ -186,9 +186,9 @@ class KeyWalk:
         if page.more:
             return [], replace(position, span=len(groups) // 2)
         found = {pair.partition(END)[2] for pair, _ in page.matches}
-        left = [(key, b"") for key in sorted(found) if key > position.last_key]
-        keys = [key for key, _ in truncate_to_bytes(left[: limits.matches_max], limits.bytes_max)]
-        return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
+        later = [(key, b"") for key in sorted(found) if key > position.last_key]
+        keys = [key for key, _ in truncate_to_bytes(later[: limits.matches_max], limits.bytes_max)]
+        return keys, position.after_groups() if len(keys) == len(later) else replace(position, last_key=keys[-1])
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
         gathered = await self._scatter_gather.gather(groups, spec, self._reading, self._deadline)

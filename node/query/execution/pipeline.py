@@ -105,6 +105,7 @@ class Pipeline:
         if found.page.more:
             return None
         pairs = [pair for pair, _ in found.page.matches]
+        # Zeros stand in for the part of a stored key before its pair.
         keys = [bytes(spec.source.pair_offset()) + pair for pair in pairs] if spec.result.counted_fields else []
         return QueryResult(examined=found.examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
 
@@ -166,7 +167,7 @@ class Pipeline:
 
         A record can move from one of these pages to another. So with several, a walk must find no other one (P4).
         """
-        lasting: set[bytes] | None = None
+        lasting: set[bytes] | None = None  # the keys that every walk so far has found
         repeats = 0
         while True:
             found, pages = await self._sort_pages(selection, SortedPage(spec=spec, sorting=sorting), context)
@@ -175,7 +176,7 @@ class Pipeline:
             walked = await self._all_keys(selection, context)
             lasting = walked if lasting is None else lasting & walked  # so new records can't make it repeat forever
             keys = set(chain.from_iterable(pages))
-            if lasting <= keys and len(keys) == sum(map(len, pages)):
+            if lasting <= keys and len(keys) == sum(map(len, pages)):  # none is missed, and none is met twice
                 return found
             if not await self.scatter_gather.router.retry_policy.pause(repeats, context.deadline):
                 raise keys_locked()
@@ -185,18 +186,20 @@ class Pipeline:
         self, selection: QuerySelection, page: SortedPage, context: QueryContext
     ) -> tuple[QueryResult, list[list[bytes]]]:
         """Read all pages of the source and sort them. Also returns the keys in each of those pages."""
-        rest, source = page.source, page.source.source
+        query, source = page.source, page.source.source
         pages: list[list[bytes]] = []
         earlier = None
         while True:
-            found = await self.page(selection, rest, context)
+            found = await self.page(selection, query, context)
             found.add_work(earlier)
             earlier = found
             await with_pauses(page.add(found.page.matches))
             pages.append([pair.partition(END)[2] for pair, _ in found.page.matches])
             if not found.page.more or found.page.resume is None:
                 break
-            rest = rest.with_source(bounds=bounds_after(source.bounds, found.page.resume, descending=source.descending))
+            query = query.with_source(
+                bounds=bounds_after(source.bounds, found.page.resume, descending=source.descending)
+            )
         best = await with_pauses(page.answer())
         found.page = Page(list(best.matches), best.has_more, best.matches[-1][0] if best.has_more else None)
         found.sorted_parts = [best]

@@ -114,8 +114,6 @@ class QueryCall(msgspec.Struct, frozen=True):
 
 
 class QueryService:
-    """Serves `Queries/Query` at one gateway."""
-
     def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
         self._pipeline = pipeline
         self._planner = planner
@@ -300,7 +298,7 @@ class QueryService:
         """
         request, source = call.request, plan.spec.source
         limits = self._pipeline.scatter_gather.limits
-        descending = source.descending ^ request.reversed ^ call.cursor.is_backward
+        descending = source.descending ^ request.reversed ^ call.cursor.is_backward  # each flips the direction
         edge, start_at, bytes_max = call.cursor.edge, request.start_at, plan.spec.limits.bytes_max
         if call.is_mirrored(plan):
             edge = stored_edge(edge)
@@ -336,7 +334,7 @@ def _parse_request(
     if request.fields:
         check_query_lists(request, limits)
         check_paths(request.fields)
-    page_limit(request.limit, limits)
+    page_limit(request.limit, limits)  # only to raise early
     order = parse_order(request.order_by) if request.order_by else NO_ORDER
     if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
         raise invalid("a count has no order and no fields")

@@ -247,10 +247,10 @@ def node_limit(limit: int, groups: int, groups_in_all: int, nodes: int, short_ma
     (9, 5)
     """
     mean = limit * groups / groups_in_all
-    share = min(limit, ceil(mean - log10(short_max) * sqrt(mean)))
-    while share < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, share) > short_max:
-        share += 1
-    return share
+    asked = min(limit, ceil(mean - log10(short_max) * sqrt(mean)))
+    while asked < limit and nodes * binomial_tail(limit - 1, groups / groups_in_all, asked) > short_max:
+        asked += 1
+    return asked
 
 
 def binomial_tail(draws: int, chance: float, least: int) -> float:

@@ -40,6 +40,7 @@ class Progress(msgspec.Struct, array_like=True):
         """The unfinished groups, the begun ones first. A node thus finishes one before the next, and few are open."""
         done = self.done
         partitions = zip(groups, map(partition_of_group, groups), strict=True)
+        # Partition p has bit p % 8 of byte p // 8.
         left = [group for group, each in partitions if each // 8 >= len(done) or not done[each // 8] >> each % 8 & 1]
         return sorted(left, key=lambda group: group not in self.after)
 

@@ -47,8 +47,6 @@ ClaimAnswer: TypeAlias = ValueHolder | RingholdError | None
 
 
 class UniqueLookups:
-    """Runs the unique lookups of one gateway."""
-
     def __init__(self, *, scatter_gather: ScatterGather, local_claims: LocalClaims) -> None:
         self._scatter_gather = scatter_gather
         self._router = scatter_gather.router
@@ -119,6 +117,7 @@ class UniqueLookups:
         """Find a claim's holder; None if the claim can't be read. Raises as `ScatterGather.gather`, and KeysLocked.
 
         All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
+        Claims are trusted only once the indexes are *complete*, which means ready in all partitions at one moment.
         """
         ids = [each.id for each in plan.declared.values()]
 
@@ -143,7 +142,7 @@ class UniqueLookups:
                 found = await self._learn_complete(group, lookup.for_any_catalog(), ids, confirm, deadline)
                 if self._complete_ids.issuperset(ids):
                     continue
-            unanswered += found is None
+            unanswered += found is None  # otherwise `found` is a transient error, or the catalog has changed
             if unanswered == UNANSWERED_MAX:
                 return None
             if not await self._router.retry_policy.pause(failures, deadline):

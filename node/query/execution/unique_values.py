@@ -145,13 +145,13 @@ class PageSettler:
         while doubts := list(draft.doubts().items()):
             changes = draft.changes
             for start in range(0, len(doubts), DOUBTS_AT_ONCE):
-                some = dict(doubts[start : start + DOUBTS_AT_ONCE])
-                if not asked.isdisjoint(some):
+                chunk = dict(doubts[start : start + DOUBTS_AT_ONCE])
+                if not asked.isdisjoint(chunk):
                     if not await self._router.retry_policy.pause(repeats, self._context.deadline):
                         raise keys_locked()
                     repeats += 1
-                asked.update(some)
-                await self._settle(draft, some)
+                asked.update(chunk)
+                await self._settle(draft, chunk)
                 if draft.changes > changes:  # the page may be full by now
                     break
         return draft.page()

@@ -31,11 +31,11 @@ async def visible_page(
     One match more than the page has room for shows that there is a next page.
     """
     stop_at = skipping_until(clock, deadline)
-    rest = spec.with_limits(matches_max=spec.limits.matches_max + 1)
+    query = spec.with_limits(matches_max=spec.limits.matches_max + 1)
     matches: list[Match] = []
     passed = b""
     while True:
-        page = await read(rest)
+        page = await read(query)
         # Nodes of release 8549a2d don't know the prefixes.
         matches += [match for match in page.matches if has_key_prefix(match[0], spec.test.key_prefixes)]
         shown = truncate_to_bytes(matches[: spec.limits.matches_max], spec.limits.bytes_max)
@@ -48,8 +48,8 @@ async def visible_page(
         if is_late and passed:
             return Page([], True, shortest_between(passed, page.resume))
         passed, room = page.resume, max(1, spec.limits.bytes_max - response_bytes(matches))
-        rest = rest.with_source(
-            bounds=bounds_after(rest.source.bounds, passed, descending=spec.source.descending)
+        query = query.with_source(
+            bounds=bounds_after(query.source.bounds, passed, descending=spec.source.descending)
         ).with_limits(bytes_max=room)
 
 

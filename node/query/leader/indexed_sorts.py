@@ -54,7 +54,11 @@ def indexed_sort(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[N
 
 
 class IndexedSort:
-    """Builds one page on one leader. The methods that add records return whether the page has ended."""
+    """Builds one page on one leader. The methods that add records return whether the page has ended.
+
+    It feeds chunks to `page`, and `_advance` notes up to where the order is final. Records that the index can't order
+    among themselves are *ties*: all must be read before it advances, so only they count toward the sort's limit.
+    """
 
     def __init__(
         self, *, read: Read, groups: Sequence[int], spec: QuerySpec, sorting: Sorting, index: SortIndex
@@ -67,7 +71,7 @@ class IndexedSort:
         self._descending = spec.source.descending
         self._has_remainder = not index.has_all_matches
         self._positions = SortPositions(sorting, index)
-        self._nulls = self._positions.ties_of([None])
+        self._nulls = self._positions.ties_of([None])  # the range of the sort's pairs that holds the remainder
         self._entry_name = escape(spec.source.index.encode())
         self._scan = replace(
             self.page.source,
@@ -115,24 +119,24 @@ class IndexedSort:
         return found._replace(sort_work=0)  # no warning is due, because the index takes over at the limit
 
     def _has_at_most(self, records: int) -> Sliced[bool]:
-        rest = replace(self._scan, test=RecordTest(), result=Output())
+        query = replace(self._scan, test=RecordTest(), result=Output())
         while records > 0:
-            chunk = rest.with_limits(matches_max=min(records, rest.limits.matches_max))
+            chunk = query.with_limits(matches_max=min(records, query.limits.matches_max))
             found: NodeMatches = yield from self._read(self._groups, chunk)
             yield SEEK_WORK * len(self._groups)
             if not found.has_more:
                 return not found.read_until
             records -= len(found.matches)
-            rest = _after(rest, found.matches[-1][0])
+            query = _after(query, found.matches[-1][0])
         return False
 
     def _add_indexed(self) -> Sliced[bool]:
-        if b"" < self._sorting.bounds.end <= self._nulls.end:
+        if b"" < self._sorting.bounds.end <= self._nulls.end:  # the page lies within the remainder
             return False
         bounds = _overlap(self._spec.source.bounds, self._positions.entries_within(self._sorting.bounds))
-        rest = self.page.source.with_source(bounds=bounds, descending=self._descending != self._positions.is_mirrored)
+        query = self.page.source.with_source(bounds=bounds, descending=self._descending != self._positions.is_mirrored)
         while True:
-            matches, last = yield from self._next_chunk(self._groups, rest)
+            matches, last = yield from self._next_chunk(self._groups, query)
             yield from self.page.add(matches)
             if not last:
                 return False
@@ -141,7 +145,7 @@ class IndexedSort:
                 self._add_ties(len(matches))
             elif self._advance(reached):
                 return True
-            rest = _after(rest, last)
+            query = _after(query, last)
 
     def _add_remainder(self) -> Sliced[bool]:
         start, end = self._sorting.bounds
@@ -153,25 +157,25 @@ class IndexedSort:
             return False
         before_keys = self._nulls.start + END
         keys = [each.removeprefix(before_keys) if each.startswith(before_keys) else b"" for each in (start, end)]
-        rest = self._scan.with_source(bounds=_overlap(self._scan.source.bounds, Bounds(*keys)))
+        query = self._scan.with_source(bounds=_overlap(self._scan.source.bounds, Bounds(*keys)))
         while True:
-            matches, last = yield from self._next_chunk(self._groups, rest)
+            matches, last = yield from self._next_chunk(self._groups, query)
             yield from self._add_unindexed(matches)
             if not last:
                 return False
             if self._advance(before_keys + last):
                 return True
-            rest = _after(rest, last)
+            query = _after(query, last)
 
     def _add_whole_remainder(self, group: int) -> Sliced[None]:
         """Add a group's whole remainder: later sort fields order it, so any of its records may come first."""
-        rest = self._scan
+        query = self._scan
         while True:
-            matches, last = yield from self._next_chunk([group], rest)
+            matches, last = yield from self._next_chunk([group], query)
             self._add_ties((yield from self._add_unindexed(matches)))
             if not last:
                 return
-            rest = _after(rest, last)
+            query = _after(query, last)
 
     def _add_unindexed(self, scanned: Sequence[Match]) -> Sliced[int]:
         unindexed = []

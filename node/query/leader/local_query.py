@@ -195,10 +195,7 @@ class LocalQueries:
             return self._select_led(await self._confirm_leaders(error.groups), groups).groups
 
     async def query_stale(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
-        """Return the first matches of those `groups` that have a healthy replica here, all as of one moment.
-
-        Raises as `query`.
-        """
+        """Like `query`, but for those `groups` that have a healthy replica here, whether or not it leads."""
         if spec.result.sorting is not None and spec.result.sorting.id:
             return await self._sort_once(self.query_stale, groups, spec, timeout_s)
         until = asyncio.get_running_loop().time() + timeout_s
@@ -223,7 +220,7 @@ class LocalQueries:
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
         matches_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
-        needs_turn = spec.limits.matches_max > matches_max and not spec.result.count_only
+        needs_turn = spec.limits.matches_max > matches_max and not spec.result.count_only  # a large page yields first
         may_share = not needs_turn and spec.result.progress is None
         slots = self._query_slots
         try:
@@ -241,6 +238,7 @@ class LocalQueries:
                     joined = self._passes.join(wanted)
                     try:
                         await self._passes.wait_for(joined)
+                        # Without a view or checked groups, it reads alone.
                         if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
                             return await self._query(joined.view, viewed, spec, until)
                     except (ViewClosed, RowsDamaged) as error:
@@ -369,7 +367,7 @@ class LocalQueries:
     async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
         groups, refused = viewed.selected.groups, viewed.selected.refused
         found, counts = NO_MATCHES, NO_COUNTS
-        planned = spec.source
+        planned = spec.source  # `narrowed` replaces this object only if it changes the ranges
         try:
             if spec.source.index or spec.source.declared or spec.source.outdated_from:
                 check_catalogs(view, viewed, spec)

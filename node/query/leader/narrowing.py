@@ -39,7 +39,7 @@ from ..planning.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_valu
 
 
 class FieldTest(NamedTuple):
-    """The allowed values of the field at `place` of a pair. `edges` are the starts and ends of their spans."""
+    """The allowed values at `place` of a pair. `edges` alternate start and end: an odd `bisect_right` is inside."""
 
     place: int
     edges: Sequence[bytes]
@@ -59,7 +59,7 @@ def narrowed(
     places = _single_places(definition, outline.ids[position], array_fields)
     if spec.test.once and len(places) == len(definition.fields):  # each entry is the first of its record
         spec = spec.with_test(where=spec.test.where[:-1], once=False)
-    if spec.test.filter is None or definition.rules == FIRST_RULES or not places:
+    if spec.test.filter is None or definition.rules == FIRST_RULES or not places:  # 0.2.0's rules skip some values
         return spec
     ranges = source.ranges or [source.bounds]
     fixed = yield from _fixed_in_all(ranges, len(definition.fields))

@@ -85,7 +85,6 @@ def share_of_limits(records: int, work: int, sorting: Sorting) -> float:
 
 
 def check_work(work: int) -> None:
-    """Raise INDEX_NEEDED if a sort has done too much work."""
     if work > SORT_WORK_MAX:
         message = f"a sort does at most {SORT_WORK_MAX // MIB} MiB of work, and this one needs more"
         raise InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(SORT_WORK_MAX)})
@@ -107,8 +106,8 @@ class SortedPage:
 
     def of_groups(self, read: Read, groups: Sequence[int]) -> Sliced[NodeMatches]:
         # A scan of several groups tests records beyond its page, which would then count twice.
-        for some in [groups] if self._spec.source.index else [[group] for group in groups]:
-            yield from self._add_all(read, some)
+        for together in [groups] if self._spec.source.index else [[group] for group in groups]:
+            yield from self._add_all(read, together)
         return (yield from self.answer())
 
     def answer(self) -> Sliced[NodeMatches]:
@@ -125,11 +124,11 @@ class SortedPage:
         )
 
     def _add_all(self, read: Read, groups: Sequence[int]) -> Sliced[None]:
-        rest = self.source
+        query = self.source
         while True:
-            found: NodeMatches = yield from read(groups, rest)
+            found: NodeMatches = yield from read(groups, query)
             yield SEEK_WORK * len(groups)
-            self.examined += len(found.matches) if rest.test.filter is None else found.examined
+            self.examined += len(found.matches) if query.test.filter is None else found.examined
             if self.examined > self._sorting.examined_max:
                 raise too_many_to_sort(self._sorting.examined_max)
             check_work(self.cost.work)
@@ -137,7 +136,9 @@ class SortedPage:
             if not (found.has_more or found.read_until):
                 return
             last = found.read_until or found.matches[-1][0]
-            rest = rest.with_source(bounds=bounds_after(rest.source.bounds, last, descending=rest.source.descending))
+            query = query.with_source(
+                bounds=bounds_after(query.source.bounds, last, descending=query.source.descending)
+            )
 
     def add(self, matches: Sequence[Match]) -> Sliced[None]:
         sorting, spec = self._sorting, self._spec
@@ -161,12 +162,13 @@ class SortedPage:
     def _selected(self, rows: list[Row]) -> list[Row]:
         """The rows that an index would read for the filter, so that a record with an array sorts as it would there."""
         for place, (edges, has_null) in enumerate(self._allowed):
+            # After an odd number of edges, a value is inside a span.
             rows = [it for it in rows if (has_null if (own := it[place]) is None else bisect_right(edges, own) % 2)]
         return rows
 
     @cached_property
     def _allowed(self) -> list[tuple[list[bytes], bool]]:
-        """The allowed values of each leading field that the filter bounds: their starts and ends, and null."""
+        """For each leading field that the filter bounds: alternating starts and ends, and whether null is allowed."""
         if (wanted := self._spec.test.filter) is None:
             return []
         root = Scope(reads_positions=True).within(wanted.root)

@@ -141,7 +141,7 @@ class Wanted(NamedTuple):
         return self.user is None or self.user.allows(Right.QUERY, index.definition.name.encode())
 
     def may_use(self, index: KnownIndex) -> bool:
-        """Whether an index has all the records, and may be queried. The first rules skip some, such as one with NaN."""
+        """Whether an index has all the records, and may be queried. Those of 0.2.0 (FIRST_RULES) skip NaN."""
         definition = index.definition
         is_complete = self.criteria.prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
         chosen = self.choice if isinstance(self.choice, tuple) else (self.choice,)
@@ -184,7 +184,12 @@ NO_PREFERENCES = Preferences()
 
 
 class CriteriaPlanning:
-    """The `Planning` of one call with criteria. Raises InvalidRequest and Unsupported."""
+    """The `Planning` of one call with criteria. Raises InvalidRequest and Unsupported.
+
+    `plan` reuses a cached equality, or else lets `choose` pick: an index, a union, None for a scan, or an error. If no
+    index gives the order, it picks a source to sort instead. Before an error is final, `probe_for` asks the leaders
+    for a newer catalog. `learn` notes the indexes that they lack, which the next `plan` leaves out.
+    """
 
     def __init__(
         self,
@@ -231,6 +236,7 @@ class CriteriaPlanning:
             raise chosen
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
+        # Leaders refuse the plan if their catalog has at least this version. 0 turns that check off.
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
         if shape is not None and isinstance(chosen, IndexChoice):
             self._remember(shape, chosen, planned, catalog)
@@ -309,7 +315,7 @@ class CriteriaPlanning:
         return unordered, sort
 
     def probe_for(self, error: RingholdError) -> Probe | None:
-        if error is not self._chosen or self._is_catalog_current:
+        if error is not self._chosen or self._is_catalog_current:  # only a refusal by `plan` may be outdated
             return None
         source = Source(index=NO_INDEX, bounds=NOTHING, outdated_from=self._version + 1)
         return Probe(self._groups, QuerySpec(source, PageLimits(matches_max=1, bytes_max=1)), self._reading)
@@ -550,10 +556,7 @@ def ambiguous_order(order: Order, accesses: Sequence[Access]) -> RingholdError |
 
 
 def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequence[Bounds] = ()) -> QuerySpec:
-    """The query for the selected part of an index, and there for the keys with a prefix. Raises InvalidRequest.
-
-    `ranges` are those of the access, if they have been made already.
-    """
+    """The query for an index's selected part (`ranges`, if already made) under a key prefix. Raises InvalidRequest."""
     definition = access.definition
     ranges = ranges or list(access.ranges()) or [NOTHING]
     _check_size(ranges)

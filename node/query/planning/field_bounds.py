@@ -379,5 +379,5 @@ def intersection(one: Values, other: Values) -> Values:
     while left and right:
         start = max(left[-1][0], right[-1][0])
         spans += _between(start, min(left[-1][1], right[-1][1])).spans
-        (left if left[-1][0] == start else right).pop()
+        (left if left[-1][0] == start else right).pop()  # from the top down: the span that starts later is used up
     return Values(tuple(reversed(spans)), one.has_null and other.has_null)

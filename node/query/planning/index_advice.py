@@ -304,7 +304,7 @@ def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
     found: dict[Path, tuple[IndexField, Values]] = {}
     for field in list(compared)[:SUGGESTED_FROM_MAX]:
         values = values_of(field, root)
-        yield 4_096 * len(root.parts)
+        yield 4_096 * len(root.parts)  # the estimated work (P8)
         if values is not None and not values.has_null and values != ANY_VALUE:
             found.setdefault(own_path(field), (field, values))
     last = [_sort_field(each, found.get(own_path(each), (each,))[0]) for each in order.fields]

@@ -167,7 +167,7 @@ class Access(NamedTuple):
         definition = self.definition
         is_unique = definition.unique and self.has_whole_values
         last = self.selected[-1]
-        ends = 0 if last.are_points else last.has_start + last.has_end + (last != ANY_VALUE)
+        ends = 0 if last.are_points else last.has_start + last.has_end + (last != ANY_VALUE)  # 0 to 3
         return -is_unique, -self.equalities, -ends
 
     def rank(self) -> tuple[Strength, int, int, int, str]:
@@ -188,11 +188,11 @@ class Access(NamedTuple):
         return (compound_bounds(values, *span) for values in combinations for span in last.spans)
 
     def ranges_in_slices(self) -> Sliced[list[Bounds]]:
-        unread, count = self.ranges(), per_slice(VALUE_WORK_BYTES)
-        ranges = list(islice(unread, count))
-        while some := list(islice(unread, count)):
-            ranges += some
-            yield VALUE_WORK_BYTES * len(some)
+        remaining, count = self.ranges(), per_slice(VALUE_WORK_BYTES)
+        ranges = list(islice(remaining, count))
+        while chunk := list(islice(remaining, count)):
+            ranges += chunk
+            yield VALUE_WORK_BYTES * len(chunk)
         return ranges
 
 

@@ -231,9 +231,9 @@ def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[by
         return None
     value = request.equals
     request.equals = b""
-    rest = request.SerializeToString()
+    shape = request.SerializeToString()
     request.equals = value
-    return (rest, topology.feature_level) if len(rest) <= SHAPE_BYTES_MAX else None
+    return (shape, topology.feature_level) if len(shape) <= SHAPE_BYTES_MAX else None
 
 
 def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Sequence[int]:

@@ -54,7 +54,7 @@ class FilterShapes:
 
     def __init__(self) -> None:
         self._plans: dict[Hashable, ShapePlan] = {}
-        self._without_union: set[Hashable] = set()
+        self._without_union: set[Hashable] = set()  # the shapes for which one index beats every union
 
     def union(
         self, candidates: Sequence[IndexDefinition], wanted: Filter, order: Order, rival: Access | None

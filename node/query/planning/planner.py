@@ -125,7 +125,7 @@ class Planner:
                 try:
                     return await answer(await planning.plan(catalog))
                 except RingholdError as error:
-                    if (probe := planning.probe_for(error)) is not None:
+                    if (probe := planning.probe_for(error)) is not None:  # it may raise CatalogDiffers instead
                         await self._scatter_gather.gather(probe.groups, probe.spec, probe.reading, deadline)
                     raise
             except CatalogDiffers as differs:

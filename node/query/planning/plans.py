@@ -42,7 +42,6 @@ def reading_of(request: PageRequest) -> Reading:
 
 
 def groups_of(topology: Topology) -> Sequence[int]:
-    """The groups of all partitions, in order."""
     return range(group_of_partition(0), group_of_partition(topology.partitions))
 
 
@@ -116,6 +115,7 @@ class KnownCatalog:
         """The indexes by name, with their states in that partition."""
         self.by_name = {name: known_index(each.entry) for name, each in self.local.items()}
         self.lasting = [self.by_name[name] for name, each in self.local.items() if each.state != DROPPING]
+        """The indexes that are not being dropped."""
         self.by_prefix = PrefixTable((each.definition.prefix, each) for each in self.lasting)
         self.failed = {each.entry.id: each for each in self.local.values() if each.state == FAILED}
         """The failed indexes by id. Only a later catalog version can repair them."""

@@ -119,7 +119,7 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         return [keyspace.equals_bounds(request.equals)]
     if definition is not None and (only := _only_value(request, definition)) is not None:
         if only >= TYPED_START:
-            _check_can_match([only], definition.fields[0])
+            _check_can_match([only], definition.fields[0])  # raises for a typed value on a field of strings
         meanings = _meanings(only, definition.fields[0], request.infer_types, limits)
         return sorted([keyspace.equals_bounds(value or b"") for value in meanings])
     given = fields_of(request, definition)

@@ -67,10 +67,7 @@ def is_for_lack_of_index(chosen: object) -> bool:
 def planned_sort(
     order: Order, options: SortOptions, indexes: Sequence[KnownIndex], limits: Limits, refusal: object
 ) -> PlannedSort | RingholdError:
-    """Plan a sort, given the `indexes` that cover the records. Returns errors that a newer catalog might not give.
-
-    Raises InvalidRequest.
-    """
+    """Plan a sort over the covering `indexes`. Returns errors that a newer catalog may cure; raises InvalidRequest."""
     if options.read_by and len(options.read_by) != len(order.fields):
         raise invalid_token("the page token belongs to a different sort order")
     read_by = []
