@@ -19,7 +19,7 @@ BATCHES = {"Outcome": "OperationResult"}
 
 PAGING = "find(…, limit=…, page_token=…) and its next_page_token"
 RETIRED_CLASSES = {"RecordPage": "..client._core.model_indexes"}
-"""The classes without a successor, each with the module that still defines it."""
+"""The classes without a successor, each with the module that re-exports it for old pickles."""
 
 OLD_NAMES_OF_PACKAGE = {**RESULTS, **OPERATIONS, **BATCHES, "RecordPage": PAGING}
 
@@ -69,14 +69,12 @@ def add_names(module: ModuleType, **names: str) -> None:
 
 
 def without_old_names(names: Iterable[str], old: Iterable[str]) -> list[str]:
-    """Removes the old names from the result of a `__dir__`, so that prompts don't complete them.
-
-    A mock with a `spec` refuses whatever `dir` does not list, so it gets the old names too.
-    """
+    """Removes the old names from the result of a `__dir__`, so that prompts don't complete them."""
     from inspect import currentframe
 
     own_dir = getattr(currentframe(), "f_back", None)
     asking = getattr(own_dir, "f_back", None)
+    # A mock with a `spec` refuses whatever `dir` does not list, so it gets the old names too.
     if asking is not None and asking.f_globals.get("__name__") in {"unittest.mock", "mock.mock"}:
         return sorted(names)
     return sorted(set(names).difference(old))
@@ -118,8 +116,6 @@ def add_methods(kind: type, **names: str) -> None:
 
 
 def add_attributes(kind: type, **names: str) -> None:
-    """Adds old names of attributes and methods to a class."""
-
     def alias(old: str, new: str) -> property:
         def read(instance: object) -> Any:
             warn(f"{kind.__name__}.{old}", new)
@@ -132,10 +128,7 @@ def add_attributes(kind: type, **names: str) -> None:
 
 
 def add_keywords(kind: type, method: str, **names: str) -> None:
-    """Lets a method accept old names of its parameters.
-
-    If both names are given the old one counts, because `dataclasses.replace` itself gives every present name.
-    """
+    """Lets a method accept old keywords. An old one wins, because `dataclasses.replace` passes all present ones."""
     from inspect import iscoroutinefunction
 
     function, old_names = getattr(kind, method), frozenset(names)

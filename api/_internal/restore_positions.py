@@ -22,7 +22,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 class RestorePosition(msgspec.Struct, frozen=True):
     """What a restore was asked to do, and how far it has come.
 
-    The segments below `next_segment` are written, except that those in `last_keys` are only up to that key.
+    The backup's segments below `next_segment` are written, but those in `last_keys` only up to that key.
     """
 
     backup_id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f-]{28}\Z")]

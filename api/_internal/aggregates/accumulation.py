@@ -111,7 +111,7 @@ class GroupField:
     def __init__(self, field: Field) -> None:
         self.field = field
         self._known: dict[bytes, str] = {}
-        self._known_bytes = KNOWN_KEYS_BYTES_MAX
+        self._known_bytes = KNOWN_KEYS_BYTES_MAX  # counts as full, so that the first call initializes it
 
     def keys(self, texts: list[bytes], batch: Batch) -> Sliced[list[str]]:
         if self._known_bytes >= KNOWN_KEYS_BYTES_MAX:
@@ -128,7 +128,7 @@ class GroupField:
                     (key,) = yield from batch.read_each([text], [position], self.field, _read_key)
                     if key is not None:
                         known[text] = key
-                        self._known_bytes += len(text) + len(key) + 128
+                        self._known_bytes += len(text) + len(key) + 128  # plus the overhead of an entry
         return list(map(known.get, texts, repeat("null")))
 
 
@@ -137,7 +137,7 @@ def _read_key(text: bytes, field: Field) -> str:
 
 
 class Counts:
-    """The number of values in each slot. `width` is the most bytes that the result of a slot can have."""
+    """Counts the values of each slot, as the base of all measures. `width` bounds the bytes of a slot's `text`."""
 
     def __init__(self, measure: Measure) -> None:
         self.measure = measure

@@ -42,7 +42,7 @@ class Members:
 
 
 class Objects(NamedTuple):
-    """Decoded records. `problems` has the position and the fault of each unreadable one, which counts as `{}`."""
+    """Decoded records. `masked` has the positions of lax ones, and `problems` of unreadable ones, read as `{}`."""
 
     members: list[Any]
     masked: Sequence[int] = ()
@@ -103,7 +103,7 @@ class ColumnReader:
         if depth + 1 == len(field.steps):
             return texts
         inner = yield from self._within_objects(texts, field, depth + 1)
-        if len(inner) == len(texts):
+        if len(inner) == len(texts):  # all were objects
             return inner
         found = iter(inner)
         for position, text in enumerate(texts):

@@ -75,7 +75,7 @@ class Merged:
         self.aggregation = aggregation
         self.skipped = 0
         self.size = 0
-        self._sizes: dict[tuple[str, ...], list[int]] = {}
+        self._sizes: dict[tuple[str, ...], list[int]] = {}  # by group, the longest JSON of each measure so far
         self._groups_max = groups_max
         self._frame_bytes = frame_bytes
         self._groups: dict[tuple[str, ...], tuple[tuple[Ranked, ...], Totals]] = {}

@@ -1,7 +1,4 @@
-"""Parses the measures and groups of an aggregate, which applications and REST write as in MongoDB's `$group`.
-
-Functions raise InvalidRequest and TypeError.
-"""
+"""Parses an aggregate's measures and groups, written as in MongoDB's `$group`. Raises InvalidRequest and TypeError."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

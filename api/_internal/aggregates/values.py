@@ -143,14 +143,15 @@ def _order_of(value: Ranked) -> bytes:
     elif rank == OBJECT:
         body = b"".join(_order_of((TEXT, name)) + _order_of(member) for name, member in content) + b"\0"
     else:
-        body = b"1" if content else b"0"
+        body = b"1" if content else b"0"  # a boolean or null
     return b"%d%b" % (rank, body)
 
 
 def _number_order(number: Decimal) -> bytes:
+    """The sort key of a number: "<", "=" or ">", its biased exponent, and its digits. A negative one is inverted."""
     if not number:
         return b"="
-    digits = bytes(number.as_tuple().digits).rstrip(b"\0").translate(_FROM_ONE)
+    digits = bytes(number.as_tuple().digits).rstrip(b"\0").translate(_FROM_ONE)  # 1 to 10, so that a 0 can end them
     magnitude = b"%03d%b\0" % (number.adjusted() + DIGITS_MAX, digits)
     return b">" + magnitude if number > 0 else b"<" + magnitude.translate(_INVERTED)
 

@@ -38,15 +38,13 @@ class JsonText:
 
 
 def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, Any]]:
-    """The kind, the path and the operand of each edit in arguments like `append`, in the order of their kinds.
-
-    The paths are sorted, because all attempts must have the same fingerprint (P3).
-    """
+    """The kind, the path and the operand of each edit in arguments like `append`, in the order of their kinds."""
     for kind in NAMED_KINDS:
         name = kind.name.lower()
         operands = arguments.get(name)
         if not isinstance(operands, Mapping | None):
             raise wrong_type(name, f"a mapping like {EXAMPLES[kind]}", operands)
+        # Sorted, because all attempts must have the same fingerprint (P3).
         for path in sorted(check_str(f"a path in {name}", each) for each in operands or ()):
             assert operands is not None
             # A string is iterable, and a list may be meant as one element, so nothing is guessed.

@@ -157,7 +157,8 @@ def check_edits(edits: Sequence[Edit]) -> None:
     for edit in edits:
         if not is_valid_path(edit.path):
             raise _invalid(f"{format_key(edit.path.encode())} is not a path like tags or cart.items, of {PATH_LIMITS}")
-        # The record must stay within the depth that later patches and indexes can read.
+        # The record must stay within the depth that patches and indexes can read. Each name of the path adds a level,
+        # and a converting edit's list of both operands adds none.
         if is_too_deep(b"[" * (edit.path.count(".") + 1 - (edit.kind in PLAIN_KINDS)) + edit.operand):
             raise _invalid(f"{edit.label} would nest the record more than {DEPTH_MAX} levels deep")
         if not is_strict(edit.operand):
@@ -259,7 +260,7 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
             if number_in(operand) is None:
                 raise _invalid(f"{edit.label} takes a number of at most {NUMBER_LIMITS}")
         case EditKind.MINIMUM | EditKind.MAXIMUM:
-            bound_of(edit)
+            bound_of(edit)  # raises for an invalid operand
         case EditKind.REMOVE_WHERE:
             if not operand.startswith(b"{"):
                 raise _invalid(f'{edit.label} takes a filter, such as {{"count": 0}} or {{"$lt": 5}}')
@@ -292,10 +293,7 @@ def _added(stored: bytes | None, amount: bytes, *, is_strict: bool) -> bytes:
 
 
 class Bound(msgspec.Struct, frozen=True):
-    """The operand of a minimum or maximum: its `value`, its `text` in a record, and how it reads a stored field.
-
-    `read` returns None for a field that is not `expected`.
-    """
+    """The operand of a minimum or maximum, and its JSON `text`. `read` parses a field: None if not `expected`."""
 
     value: Any
     text: bytes
@@ -367,10 +365,7 @@ def _compare_as_numbers(text: bytes, stored: bytes) -> bool:
 
 
 def element_filter(operand: bytes) -> tuple[Filter, bool]:
-    """The filter of a REMOVE_WHERE, and whether it tests the element itself, as the field `element` of an object.
-
-    Otherwise it tests the fields of an element that is an object. Raises InvalidRequest.
-    """
+    """A REMOVE_WHERE's filter, and whether it tests {"element": x} instead of x's fields. Raises InvalidRequest."""
     first = next(iter(_decode_members(operand)), "")
     is_of_element = first.startswith("$") and first not in LOGICAL_OPERATORS
     return parse_filter((b'{"element":%b}' % operand if is_of_element else operand).decode()), is_of_element

@@ -2,7 +2,8 @@
 
 Python's `json.dumps` also writes NaN, Infinity and lone surrogates, and Windows adds a byte order mark. Such a text is
 *masked*: rewritten as strict JSON, in a way that can be undone. The mark is the character U+0000, because JSON has only
-one spelling for it, and no path of an index contains it. Large JSON is cut into *pieces*, so that a node can pause.
+one spelling for it, and no path of an index contains it. Large JSON is cut into *pieces*, so that a node can pause:
+a `Sliced` function yields only how much work it has done (slicing.py), and returns its result.
 """
 
 import re
@@ -32,7 +33,7 @@ _NOT_BRACKET_OR_QUOTE = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
 _NOT_OPENING = bytes(set(range(256)) - set(b"{["))
 _RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (itemgetter(-1), max))
-"""For eight brackets as the bits of a byte: the depth after them, and the greatest among them. Both are signed."""
+"""Tables that map a byte of eight bracket bits to the signed change of depth: after all eight, and at the deepest."""
 
 _OBJECT_START = re.compile(rb"(?:\xef\xbb\xbf)?[ \t\r\n]*+\{|\xff\xfe\{\x00|\xfe\xff\x00\{")
 _COMMA_OR_QUOTE = re.compile(rb'[,"]')
@@ -70,7 +71,9 @@ def is_too_deep(value: bytes) -> bool:
     if is_flat or value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
         return False
     if b"\\" in value:
-        value = value.replace(b"\\\\", b"").replace(b'\\"', b"")
+        value = value.replace(b"\\\\", b"").replace(b'\\"', b"")  # so that each quote begins or ends a string
+    # To loop in C, eight brackets are packed into each byte, padded with closing ones. The depth before a byte is the
+    # sum of the earlier rises, and the deepest point within it adds its peak.
     bits = _brackets(value)
     size = len(bits) // 8 + 1
     packed = int(bits.ljust(8 * size, b"0"), 2).to_bytes(size)
@@ -111,22 +114,20 @@ def has_many_values(*texts: bytes | msgspec.Raw) -> bool:
 
 
 def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
-    """The members of an object that is not too deep. Raises msgspec.DecodeError and UnicodeDecodeError.
-
-    It pauses only if they may be many: a MiB has room for 150,000, which take ten times as long as other JSON.
-    """
+    """The members of an object that is not too deep. Raises msgspec.DecodeError and UnicodeDecodeError."""
+    # Only many members need pauses: a MiB has room for 150,000, which take ten times as long as other JSON.
     if len(text) <= PIECE_BYTES or bytes(text).count(b":") <= MEMBERS_AT_ONCE_MAX:
         return _decode_members(text)  # not of a copy, which its members would keep in memory at each level
     yield NEEDS_MEMORY
     text = bytes(text)
     members: dict[str, msgspec.Raw] = {}
-    opening, start = b"", 0
+    opening, start = b"", 0  # the first piece has its own opening brace
     for comma in _outer_commas(text):
         if comma is None:
             yield PIECE_BYTES
             continue
-        members |= (some := _members_of_piece(b"%b%b}" % (opening, text[start:comma])))
-        yield comma - start + len(some) * DECODED_MEMBER_WORK
+        members |= (added := _members_of_piece(b"%b%b}" % (opening, text[start:comma])))
+        yield comma - start + len(added) * DECODED_MEMBER_WORK
         opening, start = b"{", comma + 1
     members |= _members_of_piece(b"{" + text[start:]) if start else _decode_members(text)
     return members
@@ -156,11 +157,11 @@ def _outer_commas(text: bytes) -> Iterator[int | None]:
     for piece in _pieces(text.replace(b"\\\\", b"__").replace(b'\\"', b"__")):
         unmatched = _brackets(piece)
         for _ in range(DEPTH_MAX):
-            unmatched = unmatched.replace(b"10", b"")
-        closed = unmatched.count(b"0")
+            unmatched = unmatched.replace(b"10", b"")  # cancels pairs such as {}, one level of nesting per pass
+        closed = unmatched.count(b"0")  # brackets of earlier pieces, so the least depth here is depth - closed
         comma = _first_outer_comma(piece, depth) if start and depth - closed <= 1 else None
         yield None if comma is None else start + comma
-        depth += len(unmatched) - 2 * closed
+        depth += len(unmatched) - 2 * closed  # opened minus closed
         start += len(piece)
 
 
@@ -178,7 +179,7 @@ def _first_outer_comma(piece: bytes, depth: int) -> int | None:
 def _brackets(text: bytes) -> bytes:
     """The brackets outside strings, as 1 (opening) or 0 (closing). The text must have no escaped quotes."""
     marks = text.translate(None, _NOT_BRACKET_OR_QUOTE)
-    return b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
+    return b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)  # odd parts are in strings
 
 
 def masked(text: bytes) -> Sliced[bytes]:
@@ -231,7 +232,7 @@ def _pieces(text: bytes) -> Iterator[bytes]:
     start = 0
     while start < len(text):
         end = start + PIECE_BYTES
-        if text.count(b'"', start, end) % 2:
+        if text.count(b'"', start, end) % 2:  # the cut would be inside a string
             end = text.find(b'"', end) + 1 or len(text)
         token = _COMMA_OR_QUOTE.search(text, end)
         end = token.start() if token else len(text)

@@ -115,7 +115,7 @@ class Lists:
 
     def values(self, operand: bytes, *, converts: bool) -> Sliced[list[Value]]:
         """Parses an operand: one list, or with `converts` two (as stored, and as compared). Raises NotPatchable."""
-        stored = compared = yield from self._patcher.elements(operand)
+        stored = compared = yield from self._patcher.elements(operand)  # with `converts`, these are the two lists
         if converts:
             if list(map(type_of, stored)) != ["list", "list"]:
                 raise NotPatchable("operand and converting_operand must be lists")
@@ -188,7 +188,7 @@ class Lists:
         factor = FOLDING_WORK_FACTOR if operand.conversion is Conversion.CASELESS else 1
         self._patcher.spend(len(text) * factor + ELEMENT_WORK_BYTES)
         yield self._patcher.take_work() + CONVERSION_WORK
-        if type_of(text) not in ("text", "number"):
+        if type_of(text) not in ("text", "number"):  # no conversion reads it, so it equals no operand
             return None
         return identity_for(operand, (yield from decoded(text, is_masked=self._is_masked)))
 

@@ -43,7 +43,7 @@ CHANGE_WORK_BYTES = 256
 ELEMENT_WORK_BYTES = 64
 """The work of each element of a list that is searched."""
 
-Members: TypeAlias = dict[str, "Raw | Members"]
+Members: TypeAlias = dict[str, "Raw | Members"]  # a member stays raw JSON until a change leads into it
 
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _EXACT = decimal.Context(
@@ -200,7 +200,7 @@ class Patcher:
                 target[name] = change
 
     def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
-        self.spend((path.count(".") + 4) * CHANGE_WORK_BYTES)
+        self.spend((path.count(".") + 4) * CHANGE_WORK_BYTES)  # one for each name, and three for the sum
         name, rest = next_member(path, target)
         while rest:
             inner = yield from self._object(target.get(name, {}))
@@ -217,7 +217,7 @@ class Patcher:
             raise NotPatchable(f"nothing can be added to {_shown(path)}: {error}") from None
 
     def _edit(self, target: Members, edit: FieldEdit, *, is_masked: bool) -> Sliced[None]:
-        self.spend((edit.path.count(".") + 4) * CHANGE_WORK_BYTES)
+        self.spend((edit.path.count(".") + 4) * CHANGE_WORK_BYTES)  # one for each name, and three for the edit
         name, rest = next_member(masked_path(edit.path) if is_masked else edit.path, target)
         while rest:
             if name not in target and edit.skips_missing_field:

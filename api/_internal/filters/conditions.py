@@ -77,10 +77,7 @@ class OfType:
 
 @dataclass(frozen=True, slots=True)
 class ElementMatch:
-    """One element of the array meets the whole condition.
-
-    If `of_objects`, the paths of the condition lead into the element. Otherwise they are empty.
-    """
+    """One array element meets the whole condition, whose paths lead into it if `of_objects`, and else are empty."""
 
     path: Path
     condition: "Condition"
@@ -97,14 +94,12 @@ def all_of(parts: list[Condition]) -> Condition:
 
 
 def follows_from(given: set[Condition], condition: Condition) -> bool:
-    """The rule by which a partial index with this condition serves a query that requires all those `given`.
-
-    One branch of an `$or` is enough. A model's filter has one for each field with a default.
-    """
+    """Whether a partial index with this condition serves a query that requires all those `given`."""
     if condition in given:
         return True
     if isinstance(condition, And):
         return all(follows_from(given, part) for part in condition.parts)
+    # One branch is enough. A model's filter has an `$or` for each field with a default.
     return isinstance(condition, Or) and any(follows_from(given, part) for part in condition.parts)
 
 

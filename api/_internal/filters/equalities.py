@@ -23,6 +23,7 @@ _OPERANDS: dict[str, Callable[[str], Value]] = {
 }
 _TYPES_BY_GROUP = dict(enumerate(_OPERANDS.values(), 1))
 
+# {"field": X} or {"field": {"$eq":X}}. The groups are the field, its condition, the opening of `$eq`, and X.
 _match_filter = re.compile(r'\{"([\w-]+)": ?((\{"\$eq":)?(.+)(?(3)\}))\}').fullmatch
 _match_operand = re.compile("|".join(_OPERANDS)).fullmatch
 

@@ -130,7 +130,7 @@ def _compiled_in_steps(path: Path, operands: Sequence[Operand]) -> Test:
 
 
 def _tests_in_steps(alternatives: Iterable[list[Operand]]) -> list[Test]:
-    """Packs alternatives into tests of one step each. An alternative is a composite operand, or all of one kind."""
+    """Packs alternatives (a composite operand, or all of one kind) into tests that need no pause, where they fit."""
     tests: list[Test] = []
     joined: list[Operand] = []
     total = 0
@@ -196,7 +196,7 @@ def _is_no_object(value: Any) -> bool:
 def compiled_flat(condition: Condition) -> FlatTest:
     """Compiles a filter without generators, if it has only `_flat_comparisons`. Arrays stay undecided."""
     comparisons = _flat_comparisons(condition)
-    if len(comparisons) < (len(condition.parts) if isinstance(condition, And) else 1):
+    if len(comparisons) < (len(condition.parts) if isinstance(condition, And) else 1):  # a part is not flat
         return undecided
 
     def all_hold(document: Document) -> tuple[bool | None, int]:
@@ -224,15 +224,13 @@ class ScalarTest(NamedTuple):
     work: int
 
 
-_ALWAYS = ScalarTest(lambda _: True, 0)
+_ALWAYS = ScalarTest(lambda _: True, 0)  # `_both`, `_either` and `_negated` simplify these two by identity
 _NEVER = ScalarTest(lambda _: False, 0)
 
 
 def compiled_for_type(condition: Condition, value_type: type) -> ScalarTest | None:
-    """Compiles a condition on one top-level field for its values of one type. None if they need the full `Test`.
-
-    The type alone decides most of the conditions that a collection adds to a filter, so these cost nothing.
-    """
+    """Compiles a condition on one top-level field for its values of one type. None if they need the full `Test`."""
+    # The type alone decides most of the conditions that a collection adds to a filter, so these cost nothing.
     if value_type in (list, dict):
         return None
     match condition:

@@ -1,7 +1,4 @@
-"""Parses the JSON of a filter. Whatever it does not understand is an error, so no condition is ever ignored.
-
-Functions raise InvalidRequest with the reason FILTER_INVALID.
-"""
+"""Parses a filter's JSON. Anything unknown raises InvalidRequest (FILTER_INVALID), so no condition is ever ignored."""
 
 import json
 from collections.abc import Callable, Mapping
@@ -72,7 +69,7 @@ COMPILED = "$regularExpression"
 """A compiled pattern in Extended JSON. It stands where a value does, and means `$regex`."""
 
 _LOGICAL = ("$and", "$or", "$nor")
-_LATER_OPERATORS = ("$size", "$type", "$regex", "$options", COMPILED)
+_LATER_OPERATORS = ("$size", "$type", "$regex", "$options", COMPILED)  # those that version 0.3.0 lacks
 _OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not", *_LATER_OPERATORS)
 _OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 _CONVERSIONS_BY_TYPE: dict[type, Conversion] = {Decimal: Conversion.NUMBER, UUID: Conversion.UUID}
@@ -99,10 +96,8 @@ class Filter:
 
     @cached_property
     def test(self) -> Test:
-        """The test of a record that is already decoded, with all fields that `paths_of(root)` names.
-
-        It is compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
-        """
+        """The test of a record that is already decoded, with all fields that `paths_of(root)` names."""
+        # Compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
         test = compiled(self.root)
         return partial(within_work_limit, test) if self.has_pattern else test
 
@@ -239,7 +234,7 @@ def parse_json(text: str) -> Any:
         raise invalid_filter(f"the filter is nested more than {DEPTH_MAX} levels deep")
     try:
         written = _decode(text)
-        _encode_canonical(written)
+        _encode_canonical(written)  # raises for a lone surrogate
     except json.JSONDecodeError as error:
         example = '{"city": "Paris", "age": {"$gte": 18}}'
         raise invalid_filter(f"a filter is JSON such as {example}; this one is not: {error}") from None

@@ -3,6 +3,7 @@
 Each character test and assertion of the pattern is a position of a Glushkov automaton, and a set of positions is the
 bits of an integer. The sets that a search reaches are cached as DFA states, so most characters cost one lookup.
 Substring searches for the *starts*, the strings with which a match can begin, let the automaton skip ahead.
+A *symbol* is a character, END or FINAL_NEWLINE. Its *kind* is what assertions see of it (pattern_characters.py).
 """
 
 from bisect import insort
@@ -54,15 +55,12 @@ _POSITIONS_PER_WORK = 128
 _State: TypeAlias = dict[str, Any]
 """The next state for each symbol seen so far. `_IDENTITY` has the matched positions and the kind of the last symbol."""
 _IDENTITY = ""
-_FOUND: _State = {}
+_FOUND: _State = {}  # the two final states, and the only empty ones: `while state` stops at them
 _NOT_FOUND: _State = {}
 
 
 class MatchShape(NamedTuple):
-    """Each match of a part of a pattern equals one of `exact` or starts with one of `prefixes`, apart from case.
-
-    It has at most `width` characters.
-    """
+    """A subpattern matches up to `width` characters: one of `exact`, or one of `prefixes` and more, ignoring case."""
 
     width: float
     exact: frozenset[str] = frozenset()
@@ -88,7 +86,7 @@ def shape_of(instruction: Instruction, operands: list[MatchShape]) -> MatchShape
             if instruction.literal
             else MatchShape(1, prefixes=_EMPTY)
         )
-    if isinstance(instruction, int):
+    if isinstance(instruction, int):  # x{0,n}, whose n copies of x are on the stack
         del operands[-instruction:]
         return MatchShape(instruction, prefixes=_EMPTY)
     if isinstance(instruction, Assertion) or instruction is Operation.EMPTY:
@@ -154,7 +152,11 @@ class _Fragment(NamedTuple):
 
 
 class _Positions:
-    """The nondeterministic automaton. It doesn't change once all instructions are added."""
+    """The nondeterministic automaton. It doesn't change once all instructions are added.
+
+    `literals`, `sets` and `assertions` map each test to its positions. `fragments` is the operand stack of the postfix
+    program, and ends with one fragment for the whole pattern. An *edge* says which position can follow another.
+    """
 
     def __init__(self, program: PatternProgram) -> None:
         self.dialect = program.dialect
@@ -215,7 +217,7 @@ class _Positions:
         del self.fragments[-length:]
         offset = self.count - length
         positions = (1 << length) - 1
-        self._shifts[1] |= (positions >> 1) << offset
+        self._shifts[1] |= (positions >> 1) << offset  # each copy leads to the next
         self._runs.append((offset, positions))
         return _Fragment(1 << offset, positions << offset, is_optional=True)
 
@@ -254,7 +256,7 @@ class _Positions:
         """Keeps the earliest position of each run, which allows all that later ones do: 40 states instead of 2**40."""
         for offset, positions in self._runs:
             within = (matched >> offset) & positions
-            matched ^= (within & (within - 1)) << offset
+            matched ^= (within & (within - 1)) << offset  # clears all bits but the lowest
         return matched
 
     def size(self) -> int:
@@ -284,7 +286,7 @@ class Automaton:
         self._states: dict[tuple[int, str], _State] = {}
         self._symbols: dict[str, tuple[int, str]] = {}
         """The positions that accept each symbol, and its kind."""
-        self._holding: dict[tuple[str, str], int] = {}
+        self._holding: dict[tuple[str, str], int] = {}  # the assertions that hold between two kinds
         self._cached_bytes = 0
         self._state_bytes = _STATE_BYTES + positions.count // 8
         self._dialect = positions.dialect
@@ -369,9 +371,9 @@ class Automaton:
         matched, before = state[_IDENTITY]
         accepting, after = self._symbols.get(symbol) or (yield from self._classify(symbol))
         holding = self._assertions_between(before, after)
-        reached = self._whole.first | self._positions.following(matched)
+        reached = self._whole.first | self._positions.following(matched)  # a match can start anywhere
         yield self._step_work
-        while passed := reached & holding & ~matched:
+        while passed := reached & holding & ~matched:  # assertions read no character, so pass all that hold here
             passed = self._positions.chained(passed, holding)
             matched |= passed
             reached |= self._positions.following(passed)

@@ -136,6 +136,11 @@ def check_size(instructions: int) -> None:
 
 
 class _Parser:
+    """Emits the instructions token by token, with a stack of open groups: `ab|c` gives a, b, SEQUENCE, c, EITHER.
+
+    An *item* is a character test, an assertion or a group. A quantifier rewrites the instructions of the last item.
+    """
+
     def __init__(self, options: str, dialect: Dialect) -> None:
         self._dialect = dialect
         self._syntax = _PCRE if dialect is Dialect.PCRE else _PYTHON
@@ -144,7 +149,7 @@ class _Parser:
         self._instructions: list[Instruction] = []
         self._outline: list[Instruction | None] = []
         """The items outside of groups, with None for a group or a repetition."""
-        self._discarded = 0
+        self._discarded = 0  # instructions that `{0}` has removed, which still count for the limit
         self._is_caseless = False
         self._escapes: set[str] = set()
         self._properties: set[str] = set()
@@ -155,7 +160,7 @@ class _Parser:
             if "x" in self._group.options and (ignored := self._syntax.ignored.match(pattern, at)):
                 at = ignored.end()
             else:
-                at = token.end()
+                at = token.end()  # `_take` skips comments
                 self._take(token)
         if self._outer_groups:
             raise BadPattern("a ( is not closed")
@@ -233,7 +238,7 @@ class _Parser:
             self._set(text)
 
     def _set(self, inner: str) -> None:
-        remaining = self._syntax.set_item.findall(inner.removeprefix("^"))[::-1]
+        remaining = self._syntax.set_item.findall(inner.removeprefix("^"))[::-1]  # reversed, to pop the next
         ranges = []
         classes = []
         while remaining:
@@ -297,7 +302,7 @@ class _Parser:
 
     def _end_branch(self) -> None:
         group = self._group
-        if group.items != 1:
+        if group.items != 1:  # joins the last item to those before it, or stands for an empty branch
             self._instructions.append(Operation.SEQUENCE if group.items else Operation.EMPTY)
         if group.branches:
             self._instructions.append(Operation.EITHER)
@@ -357,14 +362,14 @@ def _repeated(item: list[Instruction], least: int, most: int | None) -> list[Ins
     if most is None:
         return [*item * least, Operation.LOOP, *[Operation.SEQUENCE] * (least - 1)]
     spare = most - least
-    rest: list[Instruction]
+    optional: list[Instruction]
     if not spare:
-        rest = [Operation.EMPTY]
+        optional = [Operation.EMPTY]
     elif len(item) == 1 and isinstance(item[0], str | CharacterSet):
-        rest = [*item * spare, spare]
+        optional = [*item * spare, spare]
     else:  # nested as in (x(x)?)?, so that each copy leads only to the next
-        rest = [*item * spare, Operation.OPTIONAL, *[Operation.SEQUENCE, Operation.OPTIONAL] * (spare - 1)]
-    return [*item * least, *rest, *[Operation.SEQUENCE] * least]
+        optional = [*item * spare, Operation.OPTIONAL, *[Operation.SEQUENCE, Operation.OPTIONAL] * (spare - 1)]
+    return [*item * least, *optional, *[Operation.SEQUENCE] * least]
 
 
 def _is_class(text: str) -> bool:

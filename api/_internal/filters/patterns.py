@@ -107,10 +107,7 @@ def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> 
 
 
 class PatternBudget:
-    """Limits all work that extends automata, for searches that other requests must wait for.
-
-    Unlike `within_work_limit`, it also counts work that a cache may save.
-    """
+    """Limits all work that extends automata, even what a cache may save, for searches that block other requests."""
 
     def __init__(self, work_max: int) -> None:
         self._work_left = work_max
@@ -122,7 +119,7 @@ class PatternBudget:
                 work = next(steps)
             except StopIteration as end:
                 return bool(end.value)
-            if work is _CLOCK_CHECK:
+            if work is _CLOCK_CHECK:  # `within_work_limit` yields one for each WORK_PER_STEP of shared work
                 self._work_left -= WORK_PER_STEP
             elif type(work) is LimitedWork:
                 self._work_left -= work

@@ -22,11 +22,9 @@ def write_durably(path: Path, content: bytes) -> None:
 
 
 def open_for_locking(path: Path, flags: int = 0) -> int:
-    """Open a file for reading and writing, and return a descriptor that has not created it.
-
-    Docker Desktop's bind mounts on macOS are reported to hide a lock on the descriptor that has created the file.
-    """
+    """Open a file for reading and writing, and return a descriptor that has not created it."""
     flags |= os.O_RDWR | system.NO_FOLLOW
+    # Docker Desktop's bind mounts on macOS are reported to hide a lock on the descriptor that has created the file.
     if flags & os.O_CREAT:
         os.close(os.open(path, flags, FILE_MODE))
     return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL))

@@ -1,7 +1,4 @@
-"""Reads a small file whole, in whichever way an editor has saved its text.
-
-A wrong path may name a huge or endless file, so the size is checked while reading.
-"""
+"""Reads a small file, however an editor has saved it. The size is limited: a wrong path may name an endless file."""
 
 import errno
 import json
@@ -50,11 +47,8 @@ def plain_utf8(content: bytes) -> bytes:
 
 
 def read_pem(path: str | os.PathLike[str]) -> bytes:
-    """Reads certificates or a key, and strips byte order marks, which gRPC does not skip. Raises OSError.
-
-    UTF-16 is refused, because Python's TLS reads the file itself.
-    """
+    """Reads certificates or a key, and strips byte order marks, which gRPC does not skip. Raises OSError."""
     content = read_at_most(path, PEM_BYTES_MAX)
-    if content.startswith(UTF_16_MARKS):
+    if content.startswith(UTF_16_MARKS):  # not converted, because Python's TLS reads the file itself
         raise OSError(errno.EILSEQ, "it is in UTF-16; save it as UTF-8", os.fspath(path))
     return content.replace(BOM_UTF8, b"")

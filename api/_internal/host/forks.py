@@ -1,7 +1,7 @@
 """Keeps the clients of a process working across forks. See docs/reference/python.md.
 
-gRPC survives a fork only if no thread is inside it. So a fork waits until the attempts of all clients have ended or
-are cancelled, and new ones wait. The child has copies of its parent's channels, but not the threads that serve
+gRPC survives a fork only if no thread is inside it. So a fork waits until all *attempts* (single tries of a call) have
+ended or are cancelled, and new ones wait. The child has copies of its parent's channels, but not the threads that serve
 them: using, closing or freeing one could wait forever. So it leaks them, and opens its own.
 """
 
@@ -61,12 +61,12 @@ class ForkGuard:
         self.has_garbage = False
         """Set when channels of grpc.aio were dropped. Its thread ends only when the last one is freed."""
         self._attempts: list[Attempt] = []
-        self._forking: set[int] = set()
+        self._forking: set[int] = set()  # the threads that are forking now
         self._has_used_grpc = False
-        self._is_idle = False
+        self._is_idle = False  # whether `_prepare` has seen the attempts of all other threads end
         self._has_async_thread = False
-        self._problem = ""
-        self._async_problem = ""
+        self._problem = ""  # why this child can't use gRPC, or empty
+        self._async_problem = ""  # the same for grpc.aio alone
         self._is_first_before_forks = False
 
     @property
@@ -93,7 +93,7 @@ class ForkGuard:
     def enter(self, attempt: Attempt) -> None:
         """Registers an attempt, once no other thread is forking. `leave` must follow, even after an interruption."""
         self._attempts.append(attempt)
-        while self._forking and attempt[0] not in self._forking:
+        while self._forking and attempt[0] not in self._forking:  # registered first, so that no fork misses it
             self.leave(attempt)
             self.wait()
             self._attempts.append(attempt)

@@ -19,7 +19,6 @@ def has_nodes() -> bool:
 
 
 def install_command(extra: str) -> str:
-    """The command that adds an extra to the distribution that is installed."""
     return f"pip install '{'ringhold' if has_nodes() else 'ringhold-client'}[{extra}]'"
 
 

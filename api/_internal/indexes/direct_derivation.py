@@ -95,7 +95,7 @@ class DirectDeriver:
     def _indexes_that_have(self, value: bytes) -> list["_DirectIndex"]:
         if len(self._filters) > FILTERS_MAX:
             raise _NotOrdinary
-        matched = {""}
+        matched = {""}  # the `filter_text` of an index that is not partial
         for each in self._filters:
             document = each.reader.read_at_once(value)
             matches = None if document is None else each.test_flat(document)[0]
@@ -125,7 +125,7 @@ class _DirectIndex:
     def add_entries(self, members: Sequence[Raw], entries: list[tuple[str, bytes]]) -> None:
         """Appends a record's entries in this index. Raises _NotOrdinary, NotIndexable and InvalidRequest."""
         row: list[bytes | None] = []
-        array = None
+        array = None  # the place in the row, and the JSON, of the one field that is an array
         for field, position, first, inner in self._fields:
             member = members[position]
             text = first.text_in(members) if member is MISSING_MEMBER else bytes(member)

@@ -32,7 +32,7 @@ READ_BYTES_MAX = 4 * 1_024 * 1_024
 """The sizes of all arrays and objects on the path of one field. Each is parsed again, also if it is within another."""
 ENTRIES_MAX = 1_000
 FIRST_ENTRIES_MAX = 128
-"""The entries of one record in one index: under the latest rules, and under the first ones."""
+"""The entries of one record in one index: under later rules (index_definitions.py), and under FIRST_RULES."""
 
 ELEMENT_WORK_BYTES = 128
 VALUE_WORK_BYTES = 1_024
@@ -44,7 +44,7 @@ SHORT_TEXT_BYTES = 64
 Row: TypeAlias = tuple[bytes | None, ...]
 """An encoded value for each of some fields. None stands for null and missing."""
 
-MISSING_MEMBER = Raw(b"null")
+MISSING_MEMBER = Raw(b"null")  # reads as null, but its identity tells it from a stored null
 _QUOTE, _BACKSLASH, _ARRAY, _OBJECT, _N, _T, _F = b'"\\[{ntf'
 _FALSE, _TRUE = map(encode_index_value, (False, True))
 decode_array = msgspec.json.Decoder(list[Raw]).decode
@@ -177,7 +177,7 @@ class PathWalk:
     def _rows_of_object(self, members: Sequence[Raw], places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
         """All combinations of the rows of the members that the paths lead into."""
         paths = self._paths
-        groups: dict[tuple[int, bytes], tuple[int, ...]] = {}
+        groups: dict[tuple[int, bytes], tuple[int, ...]] = {}  # the places that walk each member together
         for place in places:
             lookup = paths.lookups[place][depth]
             source = (lookup.source_in(members) if paths.keeps_objects_together else place), lookup.text_in(members)
@@ -193,7 +193,7 @@ class PathWalk:
         """The rows of the value that `depth` names of the paths lead to. An array stands for its elements."""
         paths = self._paths
         rows: dict[Row, None] = {}
-        encoded: set[bytes] = set()
+        encoded: set[bytes] = set()  # the texts that already have a row
         path_end = min(len(paths.lookups[place]) for place in places)
         waiting = [(text, depth)]
         while waiting:
@@ -230,19 +230,19 @@ class PathWalk:
         positions = paths.array_positions(places, depth)
         elements = list(map(bytes, self._elements_of(array, places)))
         yield 2 * len(array) + len(elements) * ELEMENT_WORK_BYTES
-        is_name = yield from self._has_member(elements, [paths.lookups[place][depth] for place in positions], depth)
+        is_member = yield from self._has_member(elements, [paths.lookups[place][depth] for place in positions], depth)
         groups: dict[tuple[int, bytes], tuple[int, ...]] = {}
         for place, position in positions.items():
             lookup, *inner = paths.lookups[place][depth:]
             text = elements[position] if position < len(elements) else lookup.fallback
-            if is_name and (position >= len(elements) or (text[0] == _OBJECT and not inner)):
+            if is_member and (position >= len(elements) or (text[0] == _OBJECT and not inner)):
                 text = b"null"  # the member is meant, so this is no reason for a default or a refusal
             groups[position, text] = (*groups.get((position, text), ()), place)
         parts = {}
         for (_, text), group in groups.items():
             parts[group] = yield from self._rows_of_member(text, group, depth + 1)
-        by_name = (yield from self._rows_of_each(elements, places, depth)) if is_name else []
-        if is_name and all(value is None for rows in parts.values() for row in rows for value in row):
+        by_name = (yield from self._rows_of_each(elements, places, depth)) if is_member else []
+        if is_member and all(value is None for rows in parts.values() for row in rows for value in row):
             return by_name
         if others := tuple(place for place in places if place not in positions):
             parts[others] = yield from self._rows_of_each(elements or [b"null"], others, depth)
@@ -280,7 +280,7 @@ class PathWalk:
         if len(parts) == 1:
             return next(iter(parts.values()))
         places = [place for group in parts for place in group]
-        in_order = itemgetter(*map(places.index, sorted(places)))
+        in_order = itemgetter(*map(places.index, sorted(places)))  # sorts the joined values of the parts by place
         return [in_order(sum(rows, ())) for rows in islice(product(*parts.values()), self._paths.entries_max + 1)]
 
     def _elements_of(self, array: bytes, places: tuple[int, ...]) -> list[Raw]:

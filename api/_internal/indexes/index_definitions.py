@@ -1,6 +1,7 @@
 """The definitions of declared indexes. index_derivation.py applies them.
 
-The limits are no settings, because all nodes must derive the same entries from a record (P15).
+An index's *rules* are the numbered version of how its entries are derived. The limits are no settings, because all
+nodes must derive the same entries from a record (P15).
 """
 
 import re
@@ -153,6 +154,7 @@ class IndexDefinition:
         filter_text: str = "",
     ) -> Self:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
+        # Reads at most one field too many, which is enough to refuse them.
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
         descending: frozenset[int] = frozenset()
         if rules >= SIGNED_RULES:
@@ -235,13 +237,11 @@ def index_filter(text: str) -> "Filter | None":
 
 
 def crowded_prefix(prefixes: Iterable[tuple[bytes, str]], within: bytes = b"") -> bytes | None:
-    """Finds a prefix `within` another whose keys have too many indexes. `prefixes` has each index's prefix and name.
-
-    An index and its successor count once.
-    """
+    """Finds a prefix `within` another whose keys have too many indexes, which are given as (prefix, name)."""
     from .prefix_table import PrefixTable  # a client does not need it, and starts faster
 
     table = PrefixTable(each for each in prefixes if each[0].startswith(within) or within.startswith(each[0]))
+    # An index and its successor have one name, so they count once.
     return next((each for each in table.prefixes if len({*table.on_key(each)}) > DEFINITIONS_PER_KEY_MAX), None)
 
 

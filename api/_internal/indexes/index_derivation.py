@@ -1,6 +1,7 @@
 """Derives the entries of declared indexes from the value of a record. See docs/internals/formats.md.
 
-The entries that a version of the rules gives must never change, because they are stored (P15).
+Each index keeps its *rules*, the version of this derivation (index_definitions.py), whose entries must never change
+because they are stored (P15). The *first rules* are version 1. *Lax* JSON, such as NaN, is masked (json_texts.py).
 """
 
 from collections.abc import Iterable, Sequence
@@ -102,7 +103,7 @@ class ValueDeriver:
         return entries
 
     def _indexes_that_have(self, value: bytes) -> Sliced[list[IndexPaths]]:
-        matched = {""}
+        matched = {""}  # the `filter_text` of an index that is not partial
         for each in self._filters:
             yield VALUE_WORK_BYTES
             if (yield from each.matches_sliced(value)):
@@ -175,7 +176,7 @@ def check_defaults(definition: IndexDefinition) -> None:
             for step in reversed(field.steps[:depth]):
                 lacking = {step.member_names[0]: lacking}
             try:
-                deriver.entries(b"", msgspec.json.encode(lacking))
+                deriver.entries(b"", msgspec.json.encode(lacking))  # a record whose path ends at `depth`
             except NotIndexable as error:
                 raise invalid_definition(f"a default does not fit {error}") from None
 

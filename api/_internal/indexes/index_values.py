@@ -57,7 +57,7 @@ DESCENDING = b"\xfe"
 
 INVERTED_BYTES = bytes(range(255, -1, -1))
 
-NULL_FIELD, FIELD_END, ESCAPED_ZERO = b"\x00\x00", b"\x00\x01", b"\x00\xff"
+NULL_FIELD, FIELD_END, ESCAPED_ZERO = b"\x00\x00", b"\x00\x01", b"\x00\xff"  # in this order, as tuples need
 
 INDEX_VALUE_TYPES = "bytes, str, a number, a bool, a date, a datetime or a UUID"
 INDEX_VALUE = (bytes, str, int, float, Decimal, date, UUID)
@@ -65,7 +65,7 @@ INDEX_VALUE = (bytes, str, int, float, Decimal, date, UUID)
 
 EXPONENT_MAX = 4_000
 INT_BITS_MAX = (10**EXPONENT_MAX).bit_length()
-ZERO, POSITIVE, NEGATIVE = 0x8000, 0xC000, 0x4000
+ZERO, POSITIVE, NEGATIVE = 0x8000, 0xC000, 0x4000  # the exponent is added to POSITIVE, or taken from NEGATIVE
 INFINITIES = {0xFFFF: Decimal("Infinity"), 0x0000: Decimal("-Infinity")}
 """The first two bytes of a number: its sign and its exponent."""
 
@@ -73,8 +73,8 @@ PLAIN_NUMBER_BYTES_MAX = 40
 _POSITIVE_HEAD = IndexValueType.NUMBER << 16 | POSITIVE
 _ENCODED_ZERO = (IndexValueType.NUMBER << 16 | ZERO).to_bytes(3)
 
-NINES_COMPLEMENT = str.maketrans("0123456789", "9876543210")
-END_OF_NEGATIVE = b"\xff"
+NINES_COMPLEMENT = str.maketrans("0123456789", "9876543210")  # reverses the order of negative numbers
+END_OF_NEGATIVE = b"\xff"  # above all digits, so that -0.12 sorts after -0.123
 
 FIRST_DAY, FIRST_MOMENT = date(1970, 1, 1), datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
@@ -93,7 +93,7 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
             return bytes((IndexValueType.BOOL, value))
         case int() | float() | Decimal():
             return bytes((IndexValueType.NUMBER,)) + _encode_number(_decimal_of(value, name), name)
-        case datetime():
+        case datetime():  # here and for a date, the bias makes the count unsigned
             microseconds = (_in_utc(value, name) - FIRST_MOMENT) // MICROSECOND
             return bytes((IndexValueType.DATETIME,)) + (microseconds + 2**63).to_bytes(8)
         case date():

@@ -59,10 +59,7 @@ class ClockChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TimeZone:
-    """A time zone: an `offset` east of UTC, plus `saving` between the two `changes` of each year.
-
-    A zone with a name has a `history`, and this rule holds only after it.
-    """
+    """A zone is `offset` east of UTC, plus `saving` between two yearly `changes`, after its `history` if it has one."""
 
     text: str
     offset: timedelta = timedelta()
@@ -238,7 +235,8 @@ def _trimmed(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
     for _ in 3 * rule.changes:  # more than are kept
         listed.append(_next_change(rule, listed[-1][0]))
     before = [history.offsets_s[0], *(offset_s for _, offset_s in listed)]
-    kept = [each for each, offset_s in zip(listed, before, strict=False) if each[1] != offset_s]
+    kept = [each for each, offset_s in zip(listed, before, strict=False) if each[1] != offset_s]  # real changes
+    # Drops the last change while the rule predicts each of the last three from the one before it.
     while rule.changes and len(kept) > 3 and kept[-3:] == [_next_change(rule, at) for at, _ in kept[-4:-1]]:
         kept.pop()
     offsets_s = (before[0], *(offset_s for _, offset_s in kept))

@@ -99,6 +99,7 @@ def _history_in(file: bytes) -> ZoneHistory:
     magic, version, utc_flags, standard_flags, leaps, moments, types, characters = _HEADER.unpack_from(file)
     if magic != b"TZif" or version < b"2" or leaps:
         raise ValueError("its file is no TZif of version 2 or later without leap seconds")
+    # Skips the first copy, in which a transition has four bytes of time and one of type.
     start = _HEADER.size + 5 * moments + _TYPE.size * types + characters + standard_flags + utc_flags
     *_, moments, types, _ = _HEADER.unpack_from(file, start)
     layout = f">{moments}q{moments}s{_TYPE.size * types}s"

@@ -1,7 +1,9 @@
 """Opens local directories: launches a directory's node, finds its address, and tracks this process's clients.
 
-Each client holds a *lease* on its directory. The *gate* is the lock file that serializes starting and stopping the node
-(locks.py). See docs/guide/local.md.
+Each client has a `DirectoryLease`. All leases of a process on one path share an `OpenDirectory`, whose file lock keeps
+the node running. A lease reaches the current node through a `NodeHandle`, and renews that when the node has ended.
+`_DetachAtExit` releases what is left when the interpreter ends. The *gate* is the lock file that serializes starting
+and stopping the node (locks.py). See docs/guide/local.md.
 """
 
 import _thread
@@ -74,7 +76,8 @@ DATABASE_FILES = (
 def check_no_remote_node(directory: Path, gate: Gate) -> None:
     """Raises DirectoryError if a node serves on another machine, whose locks the file system does not show.
 
-    Its file looks like one that was left before a reboot, but a running node touches it after each visit at the gate.
+    Its file looks like one that was left before a reboot, so modification times serve as a ping: this function touches
+    the gate, and a running node that notices it touches its own file (node/local/lifetime.py).
     """
     path = directory / NODE_FILE
     with suppress(FileNotFoundError, json.JSONDecodeError):  # no node has served, or it has stopped
@@ -153,7 +156,7 @@ class NodeHandle:
             raise wrong_owner(NODE_FILE, owner)
 
     def is_running(self) -> bool:
-        return not self._file.try_shared()
+        return not self._file.try_shared()  # the node holds an exclusive lock while it lives
 
     def wait_until_ready(self, deadline: float) -> None:
         """Sets `endpoint` and `token`. Raises DirectoryError and TimeoutError."""
@@ -167,7 +170,7 @@ class NodeHandle:
             raise DirectoryError(report["error"])
         if is_from_other_boot(report):
             raise DirectoryError(OTHER_MACHINE)
-        if len({report["network"], network_namespace()} - {""}) > 1:
+        if len({report["network"], network_namespace()} - {""}) > 1:  # both are known, and differ
             raise DirectoryError("it is open in another container: run `ringhold serve`, and connect with Client()")
         self.endpoint = report["grpc"]
         self.token = report["token"]
@@ -214,7 +217,7 @@ class OpenDirectory:
         with locked_gate(self.path, deadline) as gate:
             if keep_alive_s is not None:
                 gate.set_keep_alive(keep_alive_s)
-            os.utime(gate.descriptor)  # shows the node a client that comes and goes between two of its checks
+            os.utime(gate.descriptor)  # the new mtime shows the node a client that comes and goes between two checks
         return node
 
     def detach(self) -> None:
@@ -287,7 +290,7 @@ class DirectoryLease:
             if not self.path.exists():
                 make_directory(self.path)
             check_owners(self.path)
-            has_data(self.path)  # refuses unrelated files
+            has_data(self.path)  # called only to raise for unrelated files: an empty directory is fine
             directory.leases.add(self)
             on_failure.callback(self.release)
             self._attach(lambda _: None)
@@ -312,7 +315,7 @@ class DirectoryLease:
 
     def _attach(self, move_to: Callable[[str], None]) -> None:
         node = self._directory.attach(self._keep_alive_s, self._node_arguments)
-        if node.token != self._token:
+        if node.token != self._token:  # each node has its own token
             move_to(node.endpoint)
         self.endpoint = node.endpoint
         self._token = node.token
@@ -331,7 +334,7 @@ class DirectoryLease:
                     directory.detach()
 
     def runnable(self, message: str) -> str:
-        return with_directory(message, self.path)
+        return with_directory(message, self.path)  # adds --local to the commands that it suggests
 
     @staticmethod
     async def in_thread(method: Callable[..., None], *arguments: Any) -> None:

@@ -137,10 +137,7 @@ def pause(deadline: float, problem: str) -> None:
 
 
 def wait_for_unused_node(directory: Path, *, keep_alive_s: float | None = None) -> None:
-    """Returns when the node has stopped, or has a reason to keep running. Raises TimeoutError.
-
-    `keep_alive_s` replaces the setting of a node that has no clients.
-    """
+    """Returns when the node has stopped, or has a reason to keep running. Raises TimeoutError."""
     deadline = now_s() + 2 * STOP_TIMEOUT_S
     with suppress(FileNotFoundError):  # the directory is gone, or has never had such a node
         while True:
@@ -148,17 +145,15 @@ def wait_for_unused_node(directory: Path, *, keep_alive_s: float | None = None) 
                 if not gate.has_node() or gate.has_clients():
                     return
                 if keep_alive_s is not None:
-                    gate.set_keep_alive(keep_alive_s)
+                    gate.set_keep_alive(keep_alive_s)  # replaces the setting, only for a node without clients
                 if gate.keep_alive_s():
                     return
             pause(deadline, f"the node of {directory} does not stop")
 
 
 def boot_id() -> str:
-    """An ID that differs between running machines, but not between the containers of one. Empty if unknown.
-
-    A host name would not do: containers have their own, and that of a laptop can change with its network.
-    """
+    """An ID that differs between running machines, but not between the containers of one. Empty if unknown."""
+    # A host name would not do: containers have their own, and that of a laptop can change with its network.
     try:
         if sys.platform == "darwin":
             return subprocess.check_output(["/usr/sbin/sysctl", "-n", "kern.bootsessionuuid"], text=True).strip()

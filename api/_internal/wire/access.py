@@ -54,7 +54,6 @@ def operation_of(message: auth_pb2.AccessOperation) -> AccessOperation:
 
 
 def message_of(operation: AccessOperation) -> auth_pb2.AccessOperation:
-    """The inverse of `operation_of`."""
     match operation:
         case User():
             return auth_pb2.AccessOperation(put_user=user_message(operation))

@@ -58,13 +58,11 @@ def check_replication_factor(number: int) -> None:
 
 
 def check_added_nodes(number: int) -> None:
-    """Raises InvalidRequest if a dry run can't add this number of nodes."""
     if not 1 <= number <= NODES_MAX:
         raise change_invalid(f"from 1 to {NODES_MAX} nodes can be added, not {number}")
 
 
 def check_heal_after(seconds: float) -> None:
-    """Raises InvalidRequest unless a cluster can wait for this long before it heals."""
     if not (1 <= seconds <= HEAL_AFTER_S_MAX and seconds == int(seconds)):
         raise change_invalid(f"heal_after_s must be whole seconds from 1 to {HEAL_AFTER_S_MAX}, not {seconds}")
 

@@ -35,7 +35,6 @@ def open_channel(
 def open_async_channel(
     address: str, options: Options = (), *, tls: ChannelTls | None = None, use_proxy: bool = False
 ) -> grpc.aio.Channel:
-    """Opens a channel for asyncio; see `open_channel`."""
     options = (*options, proxy_option(use_proxy))
     if tls is None:
         return grpc.aio.insecure_channel(address, options)
@@ -76,10 +75,7 @@ def keepalive(silence_s: float, timeout_s: float) -> Options:
 
 
 def raise_if_cancelled() -> None:
-    """Raise CancelledError if this task was cancelled. To be called after a stream error, before a retry.
-
-    If a stream fails at the moment of a cancellation, grpc.aio raises only its own error.
-    """
+    """Raises the CancelledError that grpc.aio drops if a stream fails at the same moment. Call it before a retry."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError

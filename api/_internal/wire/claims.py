@@ -10,11 +10,8 @@ from ..indexes.index_values import COMPOUND, split_fields
 
 
 def key_of_claim(entry: bytes) -> bytes:
-    """A key of the partition that stores the claim of an entry, so this must never change.
-
-    As hexadecimal text, a value has no hash tag.
-    """
-    return entry.hex().encode()
+    """A key of the partition that stores the claim of an entry, so this must never change."""
+    return entry.hex().encode()  # as hexadecimal text, a value has no hash tag
 
 
 def whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[bytes | None] | None:

@@ -101,8 +101,8 @@ def _serialized_without(request: Any, holder: Any, name: str) -> Hashable:
     value = getattr(holder, name)
     setattr(holder, name, value[:0])
     try:
-        rest: bytes = request.SerializeToString()
-        return rest
+        serialized: bytes = request.SerializeToString()
+        return serialized
     finally:
         setattr(holder, name, value)
 
@@ -129,10 +129,8 @@ def coalesced_request(lookups: Sequence[CoalescedLookup], items_max: int) -> Any
 
 
 def is_small(response: Any, items: Sequence[Any], lookup_count: int = 1) -> bool:
-    """Whether a response is complete, small and cheap, and comes from a node that offers coalescing.
-
-    If the nodes examined more records than they returned, that count could not be divided among the lookups.
-    """
+    """Whether a response is complete, small and cheap, and its node offers coalescing (`join_offer`)."""
+    # If the nodes examined more records than they returned, that count could not be divided among the lookups.
     if not response.join_offer or response.next_page_token or response.examined > len(items):
         return False
     if len(items) > FEW_MATCHES * lookup_count:

@@ -71,7 +71,7 @@ class CoalescingState:
         if is_hurried or len(group.lookups) >= group.lookups_max:
             self.collecting = None
             group.wake_first()
-        return not group.is_closed
+        return not group.is_closed  # another thread may have closed it meanwhile
 
 
 class LookupGroup:
@@ -95,7 +95,7 @@ class LookupGroup:
         """How long to collect. It grows with the backlog, or groups would pile up until the window refuses them."""
         backlog = min(len(self._state.in_flight) - CROWDED_REQUESTS_MIN + 1, BACKLOG_MAX)
         seconds = max(COLLECTING_S_MAX, backlog * CROWDED_COLLECTING_S_MAX)
-        return min(seconds, self._timeout_s / 10)
+        return min(seconds, self._timeout_s / 10)  # half of HURRIED_SHARE
 
     def wake_first(self) -> None:
         if (wake := self.lookups[0].wake) is not None:

@@ -109,7 +109,7 @@ class FrameReader:
     def __init__(self, body_bytes_max: int) -> None:
         self.body_bytes_max = body_bytes_max
         self._buffer = b""
-        self._at = 0
+        self._at = 0  # where the next frame begins in `_buffer`
         self._later = bytearray()
         """What follows `_buffer`. The two are joined when that completes a head or a frame."""
 
@@ -128,7 +128,7 @@ class FrameReader:
         buffer, at = self._buffer, self._at
         if not buffer:
             return None
-        end = start = at + HEAD_BYTES
+        end = start = at + HEAD_BYTES  # of the body, which counts as empty until the head is complete
         length = len(buffer)
         if start <= length:
             size, number, kind, method, timeout_ms = HEAD.unpack_from(buffer, at)
@@ -141,12 +141,12 @@ class FrameReader:
             if end == length:
                 self._buffer, self._at = b"", 0
                 return number, kind, method, timeout_ms, buffer[start:]
-        if end > length + len(self._later):
+        if end > length + len(self._later):  # still incomplete: only drop the bytes that were taken
             if at:
                 self._buffer, self._at = buffer[at:] or bytes(self._later), 0
                 if at == length:
                     self._later.clear()
             return None
-        self._buffer, self._at = buffer[at:] + self._later, 0
+        self._buffer, self._at = buffer[at:] + self._later, 0  # together they complete the head or the frame
         self._later.clear()
         return self.take()

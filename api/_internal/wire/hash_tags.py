@@ -1,7 +1,4 @@
-"""Finds the hash tag that all results of a query or a scan have, so that clients and gateways ask only its partition.
-
-See docs/internals/query-execution.md.
-"""
+"""Finds the hash tag of all results, so that only its partition is asked. See docs/internals/query-execution.md."""
 
 from ....ring.hashing import hashed_part
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2

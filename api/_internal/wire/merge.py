@@ -85,18 +85,16 @@ def truncate_to_bytes(matches: list[Match], bytes_max: int) -> list[Match]:
 
 
 def merge_page(answers: Sequence[NodeMatches], *, limit: int, bytes_max: int, descending: bool) -> Page:
-    """Merge into a page of at most `limit` matches and `bytes_max` bytes, but at least one match. Raises InvalidAnswer.
-
-    If two nodes return the same pair, because the leader of its group moved in between, the earlier answer is used.
-    """
+    """Merge into a page of at most `limit` matches and `bytes_max` bytes, but at least one. Raises InvalidAnswer."""
     assert limit > 0, "a page without room"
     for answer in answers:
         if answer.has_more or len(answer.matches) > 1:
             _check(answer, descending=descending)
     ends = [answer.read_until or answer.matches[-1][0] for answer in answers if answer.has_more or answer.read_until]
-    cut = (max if descending else min)(ends) if ends else None
+    cut = (max if descending else min)(ends) if ends else None  # the last pair up to which all answers are complete
     matches = list(_up_to_first_cut(answers, cut, descending=descending))
     pairs = list(map(_pair_of, matches))
+    # Two nodes return the same pair if its group's leader moved in between. The earlier answer is used.
     if any(map(eq, pairs, pairs[1:])):
         matches = [next(same) for _, same in groupby(matches, _pair_of)]
     within = truncate_to_bytes(matches[:limit], bytes_max)

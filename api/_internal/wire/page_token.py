@@ -63,7 +63,7 @@ def count_position(group: int, last: bytes) -> bytes:
 
 def check_intact(token: bytes) -> None:
     """Raises InvalidRequest if the token is damaged, whichever query it belongs to."""
-    decode_position(token, token[1:HEADER_BYTES])
+    decode_position(token, token[1:HEADER_BYTES])  # with the token's own query checksum, so only damage raises
 
 
 def belongs_to(token: bytes, checksum: bytes) -> bool:

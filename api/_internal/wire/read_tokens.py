@@ -130,7 +130,7 @@ def _key_under(prefix: bytes, name: bytes) -> bytes:
 
 
 def key_of_stripe(prefix: bytes, stripe: int) -> bytes:
-    return b"%b?{%d}" % (prefix, stripe)
+    return b"%b?{%d}" % (prefix, stripe)  # the hash tag spreads the stripes over the partitions
 
 
 def stripe_of(query_key: bytes) -> bytes:

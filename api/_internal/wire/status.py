@@ -100,13 +100,11 @@ def from_status(status: Status) -> RingholdError | None:
 
 
 def to_operation_error(error: RingholdError) -> OperationError:
-    """Converts the error of one operation of a batch."""
     message = shortened_text(error.message, BODY_MESSAGE_BYTES_MAX)
     return OperationError(code=code_of(error), message=message, reason=error.reason, metadata=error.details)
 
 
 def from_operation_error(error: OperationError) -> RingholdError:
-    """The inverse of `to_operation_error`."""
     return error_for(error.reason, error.message, error.metadata, code=error.code)
 
 

@@ -32,7 +32,6 @@ OPERATOR_SIGNS: Mapping[str, kv_pb2.Operator] = {
 
 
 def check_operation_counts(*, reads: int, writes: int) -> None:
-    """Raises InvalidRequest if a transaction has too many of either."""
     if reads > TRANSACTION_READS_MAX:
         raise too_many("reads and comparisons", reads, TRANSACTION_READS_MAX, READ_LESS)
     if writes > TRANSACTION_WRITES_MAX:

@@ -29,7 +29,6 @@ class WatchToken(NamedTuple):
 
 
 def token_bytes(partitions: int) -> int:
-    """The size of the token of a watch of that many partitions."""
     return 2 * CHECKSUM_BYTES + partitions * _POSITION.size
 
 

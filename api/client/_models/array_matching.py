@@ -1,7 +1,7 @@
 """Matches the elements of two versions of a JSON array, so that a rewrite can keep each element as it is stored.
 
 A model may skip, convert and reorder elements when it loads an array, and the application then edits the result.
-All values here are parsed JSON with Raw numbers.
+`stored_positions` traces the first step back, and `earlier_positions` the second. Values are JSON with Raw numbers.
 """
 
 from collections import Counter, defaultdict
@@ -39,6 +39,7 @@ def _skipped_positions(stored: list[Any], loaded: list[Any], is_skipped: Callabl
     unpaired = set(range(len(stored))) - counterparts.keys()
     if is_skipped(unpaired):
         return unpaired
+    # The guess was wrong, so elements are tried one by one: the unpaired first, then those unlike their partner.
     suspects = [*unpaired, *sorted(counterparts, key=lambda each: agrees(stored[each], counterparts[each]))]
     skipped: set[int] = set()
     for each in suspects[:TRIALS_MAX]:

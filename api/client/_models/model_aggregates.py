@@ -100,7 +100,7 @@ class ModelAggregation:
         if (zone := field.stored.zone) and has_gaps(zone) and (described, zone) not in self._zoned:
             self._zoned.append((described, zone))
         name = ".".join(described.names)
-        while self.fields.setdefault(name, described) is not described:
+        while self.fields.setdefault(name, described) is not described:  # two paths may join to one name
             name += "_"
         return replace(field, stored=replace(field.stored, steps=(PathStep(escaped_name(name)),))), load
 

@@ -95,7 +95,7 @@ class RecordChecker:
         """Returns the problems of a record, at most one for each index."""
         key = record.key.removeprefix(self._keys.prefix)
         try:
-            self._keys.own(record.key)
+            self._keys.own(record.key)  # raises for a key of another type
             value = self._keys.loaded(record.key, record.value)
         except ModelMismatch as error:
             return [RecordProblem(key, error.field, str(error))]
@@ -151,7 +151,7 @@ class MissedRecords:
     def __init__(self, checker: RecordChecker) -> None:
         self._checker = checker
         self._examined = 0
-        self._counts: Counter[str | None] = Counter()
+        self._counts: Counter[str | None] = Counter()  # by index; None stands for the shard key
         self._examples: dict[str | None, str] = {}
 
     def add(self, records: Sequence[Record]) -> None:

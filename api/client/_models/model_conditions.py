@@ -1,7 +1,8 @@
 """Tests a filter on loaded objects. This defines what a collection's filter means (P21); the nodes only save work.
 
-Functions raise ModelMismatch, and InvalidRequest for an invalid filter. A test raises ModelMismatch where Python could
-not compare two values.
+The nodes' parser reads the filter with placeholders for its operands, and `ObjectTests` compiles the resulting tree
+with the real ones. *Doubts* are filters for the records that the nodes may misread: [] for none, None for any.
+Functions raise ModelMismatch and InvalidRequest. A test raises ModelMismatch where Python can't compare two values.
 """
 
 import operator
@@ -124,7 +125,7 @@ class OperandPlaceholders:
 
     def of_filter(self, given: Any) -> Any:
         if not isinstance(given, Mapping):
-            return None
+            return None  # here and below, None replaces a malformed part, so that the parser refuses it
         outline: Written = {}
         for name, condition in given.items():
             if not isinstance(name, str):
@@ -219,7 +220,7 @@ class ObjectTests:
         self.uses.append((field, None))
         if isinstance(condition, Exists):
             self._further_doubts.append(field.with_null() if field.omits_none else [])
-            absent = None if path and field.is_missing_if_none else MISSING
+            absent = None if path and field.is_missing_if_none else MISSING  # None may also count as missing
             if absent is None and not field.omits_none:
                 self.tested_for_none.append(field)
             return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))

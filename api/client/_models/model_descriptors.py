@@ -1,8 +1,9 @@
 """Describes a model's field once, for filters, orders, measures and edits (P21).
 
 A descriptor says where a record stores the field, and whether the nodes read there what the model *shows* in the loaded
-object. Its *doubts* are filters for the records in which the two may differ. A field is read or written *by code* if a
-validator or serializer is involved. Methods raise ModelMismatch. See docs/internals/query-execution.md.
+object. Its *doubts* are filters for the records in which the two may differ: [] for none, None for any. A field is read
+or written *by code* if a validator or serializer is involved. A *kind* is a type that an annotation allows. Methods
+raise ModelMismatch. See docs/internals/query-execution.md.
 """
 
 import math
@@ -182,7 +183,7 @@ class FieldDescriptor:
         self.label = f"{model.__name__}.{self.path}"
         self.steps: list[Step] = []
         self.within: Any = None
-        self._why_not_stored = ""
+        self._why_not_stored = ""  # empty if `steps` lead to what the model writes
         self.is_read_by_code = False
         self._encoded: list[ModelField] = []
         """The fields of the path from its pydantic model on, if a serializer writes one of them."""
@@ -195,8 +196,8 @@ class FieldDescriptor:
             named.append(name)
             choices = path_choices(model, self.path, named)
             self._enter(choices)
-        self._fields = [field for each in choices for field in each]
-        self._last = choices[-1]
+        self._fields = [field for each in choices for field in each]  # all on the path, in each member of a union
+        self._last = choices[-1]  # those for its last name
         declared_kinds = [kind for each in self._last for kind in kinds_of(each)]
         self._is_naive = any(getattr(each, "__name__", "") == "NaiveDatetime" for each in declared_kinds)
         self.kinds = [datetime if getattr(each, "__name__", "") == "NaiveDatetime" else each for each in declared_kinds]
@@ -244,7 +245,7 @@ class FieldDescriptor:
             self._why_not_stored = "has another name in each member of a union"
         allowed = [kind for each in choices[-1] for kind in alternatives(each.annotation)]
         kinds = [kind for kind in allowed if kind not in (NoneType, msgspec.UnsetType)]
-        is_certain = all(len(element_types(each.annotation)) == 1 for each in fields[:-1])
+        is_certain = all(len(element_types(each.annotation)) == 1 for each in fields[:-1])  # no parent is a union
         is_free = any(each is Any or each is object or is_mapping(each) or has_serializer(field) for each in kinds)
         siblings = model_fields(field.owner, self.within).values() if field.default is not NO_DEFAULT else ()
         required = [each.stored_name for each in siblings if each.is_required and not each.other_names]

@@ -43,7 +43,7 @@ class ModelEdit:
         self._field = field
         self._given = list(operand) if kind in LIST_KINDS else operand
         if kind in BOUNDS:
-            (self._meant,) = self._converted([operand], field.annotation)
+            (self._meant,) = self._converted([operand], field.annotation)  # `_given`, converted to the field's type
             if isinstance(self._meant, bool) or not isinstance(self._meant, int | float | Decimal | str | date):
                 raise self._mismatch(f"{operand!r} is not a number, string, datetime or date")
             return
@@ -94,7 +94,7 @@ class ModelEdit:
         meant = self._meant
         try:
             if isinstance(present, bool) or members(present) is not None:
-                raise TypeError
+                raise TypeError  # reported below, like a failed comparison
             if isinstance(present, datetime):  # `<` ignores which of two equal hours a change of the clocks means
                 return bool((meant - present).total_seconds() * (1 if self.kind is EditKind.MAXIMUM else -1) > 0)
             return bool(meant < present if self.kind is EditKind.MINIMUM else meant > present)

@@ -103,16 +103,13 @@ def is_written_by_code(field: ModelField) -> bool:
 
 
 def written_for(fields: Sequence[ModelField], value: Any) -> Any:
-    """The JSON that the models write for a value at the end of these fields, or for an element of the list there.
-
-    MISSING if that can't be found out: the serializers get objects without any other field.
-    """
+    """The JSON that is written for a value, or a list element, at the end of these fields. MISSING if unknown."""
     containers = [next(filter(is_array, alternatives(each.annotation)), None) for each in fields]
     try:
         for field, container in zip(reversed(fields), reversed(containers), strict=True):
             kind = get_origin(container) or container
             member = value if kind is None else (kind if kind in (set, frozenset, tuple) else list)([value])
-            value = _with_only(field, member)
+            value = _with_only(field, member)  # a serializer that needs another field fails
         written = parse_json(unchecked_json(value).decode())
         for field, container in zip(fields, containers, strict=True):
             written = written[field.stored_name] if field.stored_name else written

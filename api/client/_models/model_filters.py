@@ -239,7 +239,9 @@ class Translation:
         if taken and taken[-1][1].is_array and not steps[0].is_position:
             return self._all_in_elements(parent, steps, operators)
         step = steps[0]
-        holds_if_missing = _holds(steps, operators, {})
+        holds_if_missing = _holds(steps, operators, {})  # as the nodes see it, without the default
+        # An `$or`, with a branch for each name that the model tries in turn, which requires the earlier ones to be
+        # absent. A last branch is for records with none of the names.
         branches = []
         absent: Written = {}
         for name in step.names:

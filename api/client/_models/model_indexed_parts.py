@@ -28,7 +28,7 @@ class IndexedParts:
 
     def __init__(self, indexes: Sequence[IndexedPaths]) -> None:
         self.paths = {path for each in indexes for path in each.fields}
-        self._with_nulls = {path for each in indexes for path in each.fields[1:]}
+        self._with_nulls = {path for each in indexes for path in each.fields[1:]}  # only later fields have null entries
 
     def of(self, path: str, condition: Any) -> Written:
         """The operators of a condition that an index can serve. They follow from it, and may be all of it."""

@@ -202,10 +202,8 @@ class ModelIndexField:
         return in_zone(moment.replace(tzinfo=None), zone) if zone and gap_at(zone, day) else moment
 
     def exact_value(self, given: Any) -> Any:
-        """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes.
-
-        Such texts have another order than their values, so the bounds of a range are not converted.
-        """
+        """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes."""
+        # Such texts have another order than their values, so the bounds of a range get only `_index_value`.
         value = self._index_value(given)
         if value is None or isinstance(value, INDEXED_AS_THEY_ARE) or hasattr(value, "get_secret_value"):
             return value
@@ -367,10 +365,7 @@ class ModelIndex:
         return self.is_served_by(found) and has_fields and found.rules >= LATEST_RULES
 
     def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
-        """Raises ChangeRefused for another index than this one, and warns of one that may miss records.
-
-        A changed default must not stop an application: during a deployment, the index can fit only one of two models.
-        """
+        """Raises ChangeRefused for another index than this one, and warns of one that may miss records."""
         wanted = self.definition
         fields = self.fields_under(max(latest_rules, found.rules))
         is_alike = self._has_same_records(found) and self._has_same_directions(found)
@@ -380,6 +375,7 @@ class ModelIndex:
         has = definition_text(found.fields, found.prefix, unique=found.unique, filter=found.filter)
         needs = definition_text(fields, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
         problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
+        # A changed default must not stop an application: during a deployment, the index can fit only one of two models.
         if self.is_served_by(found):
             effect = "It can be wrong for records that lack a field, or have a former name or a number as text"
         elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):

@@ -69,7 +69,7 @@ class KeyType:
     def stored(self, given: AnyKey) -> bytes:
         """Converts a key, or its string as from a URL, to bytes. Raises ModelMismatch if it could not be read back."""
         text = key_bytes(given)
-        self.loaded(text, None)
+        self.loaded(text, None)  # raises if it can't be read back
         return text
 
     def loaded(self, text: bytes, whole_key: bytes | None) -> Any:

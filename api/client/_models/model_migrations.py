@@ -110,7 +110,7 @@ class Migration:
         if parsed(value) == parsed(record.value):
             self._keys.loaded(record.key, value)  # so that a record outside of its shard is reported
             return None
-        self._keys.checked(record.key, value)
+        self._keys.checked(record.key, value)  # raises if the value belongs in another shard
         return Set(record.key, value, record.indexes, keep_ttl=True, if_version=record.version)
 
     def _target(self, record: Record, value: bytes) -> bytes:

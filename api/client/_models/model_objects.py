@@ -169,17 +169,15 @@ def by_first_name(changes: Changes) -> dict[Any, dict[Path, object]]:
 
 def assigned(value: Any, changes: Changes) -> Any:
     """A copy with other values at some paths. Nothing is validated."""
-    if () in changes:
+    if () in changes:  # the empty path is the value itself
         return changes[()]
     present = members(value) or {}
     return replaced(value, {name: assigned(present.get(name), it) for name, it in by_first_name(changes).items()})
 
 
 def changed(value: Any, changes: Changes) -> Any:
-    """Returns a copy with other values at some paths, converted and validated by the model. Raises ModelMismatch.
-
-    Validators also run on the other fields, which have passed them before. Their results for those are discarded.
-    """
+    """Returns a copy with other values at some paths, converted and validated by the model. Raises ModelMismatch."""
+    # Validators also run on the other fields, which have passed them before. `adopted` discards those results.
     return adopted(value, ObjectRebuilder(type(value)).of(value, changes, ()), changes) if changes else value
 
 

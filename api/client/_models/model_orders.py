@@ -36,21 +36,21 @@ class ModelOrder:
     def __init__(self, *, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
         texts = order_fields(order_by)
         self.named: list[str] = []
-        self.sort_fields: list[str] = []
+        self.sort_fields: list[str] = []  # how a sort reads each field
         self.paths: list[str] = []
         self.stored: list[str] = []
         self.unconverted: list[str] = []
         self._is_ordered_as_stored = True
-        self._texts: list[FieldDescriptor] = []
+        self._texts: list[FieldDescriptor] = []  # converted fields that are stored as strings
         self.condition: Written = {}
         self.condition_in_0_3: Written = {}
         self._directions = [each.startswith("-") for each in texts]
         self.is_descending = any(self._directions[:1])
         self.is_mixed = len(set(self._directions)) > 1
-        self.times: list[FieldDescriptor] = []
-        self._checked: list[FieldDescriptor] = []
+        self.times: list[FieldDescriptor] = []  # the datetime fields
+        self._checked: list[FieldDescriptor] = []  # the leading fields, whose order `check_next` verifies
         self._readers: list[Callable[[Any], Iterator[Any]]] = []
-        self._last: list[tuple[bool, Any]] | None = None
+        self._last: list[tuple[bool, Any]] | None = None  # their (has a value, value) in the previous result
         for place, text in enumerate(texts):
             found = _ORDER_FIELD.fullmatch(text)
             assert found is not None, "the pattern matches any text"
@@ -157,6 +157,7 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
     declared = [[it.partition(":")[0] for it in each._unsigned_fields] for each in getattr(model, "__indexes__", ())]
     if not any(paths[0] == field.path for paths in declared) or not (operators := field.all_values()):
         return {}
+    # An index can serve without the condition if the filter narrows all its earlier fields, or this one as its first.
     before = [paths[: paths.index(field.path)] or [field.path] for paths in declared if field.path in paths]
     if field.has_computed_default and any(all(path in narrowed for path in paths) for paths in before):
         return {}

@@ -79,7 +79,7 @@ class IndexScope:
     def entered(self, given: Mapping[str, Any]) -> tuple[list[str], "IndexScope"]:
         """Adds a filter's conditions. Returns the index filters that now follow, and the scope of its branches."""
         texts, inner = self.filters.entered(given)
-        firsts = {each.fields[0] for each in self.indexes} - self.selected
+        firsts = {each.fields[0] for each in self.indexes} - self.selected  # first fields that are not yet selected
         selected = self.selected.union(each for each in firsts if _selects_by(each, given))
         return texts, IndexScope(inner, self.indexes, selected, self.met | self.filters.required_by(given))
 

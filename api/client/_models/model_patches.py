@@ -43,7 +43,7 @@ from .plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json
 
 Amount: TypeAlias = int | float | Decimal
 
-UNCHANGED = object()
+UNCHANGED = object()  # from `_new_value`, for an edit that changes nothing
 
 SUM_DIGITS_MAX = 1_000
 """The precision of a sum. The exact sum of any two floats has fewer digits."""
@@ -66,7 +66,12 @@ def new_names(path: str) -> list[str]:
 
 
 class ModelPatch:
-    """A model's patch: new values, amounts and other edits, by dotted paths. Raises ModelMismatch and TypeError."""
+    """A model's patch: new values, amounts and other edits, by dotted paths. Raises ModelMismatch and TypeError.
+
+    `for_cluster` and `edits_for_cluster` give forms that the cluster can apply, if any. Otherwise the client computes
+    the new value: with `applied_to` for a record, and with `created` for an upsert. `_steps` has the fields of each
+    path.
+    """
 
     def __init__(
         self,

@@ -57,7 +57,11 @@ class WrittenPart:
 
 
 class LoadedRecord:
-    """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise."""
+    """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise.
+
+    Each write lets an `Overlay` merge the three documents. Whether a stored part can stay is found by trial: the result
+    is loaded and written again (`_as_read`), and compared with what is meant.
+    """
 
     def __init__(
         self, *, stored: bytes, load: Callable[[bytes], Any], dump: Callable[[Any], bytes] = unchecked_json
@@ -67,7 +71,7 @@ class LoadedRecord:
         self._dump = dump
         self._original = parsed(stored)
         self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
-        self._before = parsed(dump(self.value))
+        self._before = parsed(dump(self.value))  # what the model writes for the loaded object
         self._positions_by_array: dict[int, dict[int, int]] = {}
 
     def forget(self, steps: Sequence[ModelField]) -> None:
@@ -93,7 +97,7 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        overlay = Overlay(find_stored=self._stored_positions, spares=lambda path: True)
+        overlay = Overlay(find_stored=self._stored_positions, spares=lambda path: True)  # first try: keep all
         spared = self._text(value, overlay)
         if not overlay.spared or spared == (result := self.rewritten(value)):
             return spared
@@ -103,6 +107,7 @@ class LoadedRecord:
             """Whether the JSON loads as intended. A validator may misread a mix of old and new fields."""
             return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
 
+        # The baseline is the model's own form, with the stored values that it read as fallbacks if those load alike.
         respelled = self._text(value, Overlay(find_stored=self._stored_positions, keeps_replaced=True))
         if keeps_replaced := respelled == result or is_read_as_meant(respelled):
             result = respelled
@@ -114,7 +119,7 @@ class LoadedRecord:
 
         if is_faithful(spared):
             return spared
-        harmless: set[FieldPath] = set()
+        harmless: set[FieldPath] = set()  # grows by each field that can keep its stored form
         for path in sorted(overlay.spared):
             spares = {*harmless, path}.__contains__
             trial = Overlay(find_stored=self._stored_positions, spares=spares, keeps_replaced=keeps_replaced)

@@ -99,7 +99,7 @@ class MissingIndexMessage:
 class Part:
     """A part of a filter. `sent` selects the records to test, and `as_written` is right for those that the model wrote.
 
-    A record that matches `sent` and none of the `doubts` passes the `test`. They are None if any record may fail it.
+    A record that matches `sent` and none of the `doubts` passes the `test`. `doubts` is None if any record may fail.
     """
 
     test: Test
@@ -117,16 +117,16 @@ class Part:
 def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
     if None in doubts:
         return None
-    return list({repr(each): each for some in doubts for each in some or ()}.values())
+    return list({repr(each): each for of_part in doubts for each in of_part or ()}.values())
 
 
 class ModelFilter:
     """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
 
-    The part of a condition that an index in the `scope` may serve is sent as the model writes its field.
-    For the same reason `sent` has the filters of partial indexes that follow from it.
-    It leaves room for the stored condition `further` within the limits of a filter.
-    A `lookup` stands for the whole of a filter that an index serves.
+    Each condition becomes a `Part`: a test of objects, and a translation for stored records that is widened by its
+    doubts. What an index in the `scope` may serve is not widened, but sent as the model writes its field. Likewise
+    `sent` has the filters of partial indexes that follow from it. It leaves room for the stored condition `further`
+    within the limits of a filter. A `lookup` (model_lookups.py) stands for a whole filter that an index serves.
     """
 
     def __init__(
@@ -143,7 +143,7 @@ class ModelFilter:
         self._further = further or {}
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
-        self.unclear: list[ModelMismatch] = []
+        self.unclear: list[ModelMismatch] = []  # for operands that may be a value or a stored form
         self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
         scope = scope or IndexScope(PartialFilters(model))
         self._partial_filters = scope.filters
@@ -152,7 +152,7 @@ class ModelFilter:
         self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
         self._unwidened = whole.as_written
-        self.written = whole.sent
+        self.written = whole.sent  # `sent` as decoded JSON
         self.doubts = whole.doubts
         self._counts_exactly = whole.counts_exactly
         self.is_lookup = lookup is not None
@@ -259,10 +259,7 @@ class ModelFilter:
         return self._is_exact_lookup or self.may_match(record)
 
     def divided(self) -> tuple[str, str | None] | None:
-        """Returns a filter for the records that certainly match, and one for those in doubt, if there can be any.
-
-        Returns None if all are in doubt.
-        """
+        """Filters for the certain matches, and for the doubtful ones if any. None if all records are in doubt."""
         if (doubts := self.doubts) is None:
             return None
         if not doubts or self._counts_exactly:
@@ -412,7 +409,7 @@ def _holds_with_warning(field: FieldDescriptor, as_shown: Test, as_written: Test
 def checked_filter(given: Filter | None) -> Mapping[str, Any]:
     written = {} if given is None else decoded_filter(given)
     with limited_depth():
-        ConditionParser().of_filter(OperandPlaceholders().of_filter(written))
+        ConditionParser().of_filter(OperandPlaceholders().of_filter(written))  # raises for an invalid filter
     return written
 
 
@@ -488,7 +485,7 @@ class PlannedSelection:
         self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
         self.prefix = keys.indexed_prefix
         if isinstance(keys, ShardedKeys):
-            ObjectTests(model).of_filter(written)  # the shard key takes only checked values
+            ObjectTests(model).of_filter(written)  # raises for an invalid operand, before the shard key uses it
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
         narrowed = {*narrowed_paths(written), *self.order.paths[:1]} if lookup is None else set(written)

@@ -199,7 +199,7 @@ class ShardedKeys(CollectionKeys):
                 raise self._lacks_shard(own)
             within_shard = own[start.end() :]
         self._check_is_untagged(within_shard)
-        self.key_type.stored(within_shard)
+        self.key_type.stored(within_shard)  # raises for a key of another type
         return self.prefix + own
 
     def own(self, whole_key: bytes) -> Any:
@@ -207,7 +207,7 @@ class ShardedKeys(CollectionKeys):
         if self._tag is not None:
             return super().own(whole_key)
         if start := TAGGED.match(whole_key, len(self.root)):
-            self.key_type.loaded(whole_key[start.end() :], whole_key)
+            self.key_type.loaded(whole_key[start.end() :], whole_key)  # raises for a key of another type
         return whole_key.removeprefix(self.prefix)
 
     def check_bounds(self, *bounds: Text | None) -> None:

@@ -1,7 +1,8 @@
 """Decides whether an operand is a value of the object or a *stored form* (a serializer's output) of the same type.
 
 Version 0.3.0 took only stored forms, and its applications must select the same records. The model decides: "user:ann"
-is a stored form if it loads as "ann", and is written as "user:ann" again. See docs/internals/query-execution.md.
+is a stored form if it loads as "ann", and is written as "user:ann" again. `field.loaded` and `field.written` run the
+validators and the serializer on one value, and give MISSING if they can't. See docs/internals/query-execution.md.
 """
 
 import math

@@ -74,6 +74,8 @@ class ModelWriter:
         found = list(differences(value, loaded))
         if text == first and not found:
             return text
+        # A difference is harmless if validation in Python makes it too. Any other is a loss, which `on_loss` handles if
+        # the model explains it, and which otherwise raises.
         losses = self._unstable_fields(loaded, text)
         unstable = set(losses)
         for each in self._unexplained(loaded, [each for each in found if each.path not in unstable], validated):
@@ -117,7 +119,7 @@ class ModelWriter:
         """Returns why the loss may be intended. Otherwise raises an error, whose message has none of the values."""
         meant, found = type(difference.meant).__name__, type(difference.found).__name__
         reason = declared_loss(loaded, difference)
-        if reason is not EXCLUDED and (problem := never_meant(difference.meant)):
+        if reason is not EXCLUDED and (problem := never_meant(difference.meant)):  # an excluded secret may be lost
             raise unfit(self.model, dotted(difference.path), problem)
         if reason is None:
             problem = "another value" if meant == found else f"{found}, not as {meant}"
