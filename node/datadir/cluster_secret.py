@@ -81,7 +81,7 @@ def check_access(path: Path, status: os.stat_result) -> None:
     is_own = status.st_uid == os.geteuid()
     if not is_own and status.st_uid != 0:
         raise ClusterSecretError(f"the cluster secret file {path} belongs to another user")
-    if status.st_mode & (0o077 if is_own else 0o037):
+    if status.st_mode & (0o077 if is_own else 0o037):  # 0o037 lets the group read
         mode = stat.S_IMODE(status.st_mode)
         raise ClusterSecretError(
             f"other users can read or change the cluster secret file {path} (mode {mode:04o}): run chmod 600"
@@ -89,10 +89,7 @@ def check_access(path: Path, status: os.stat_result) -> None:
 
 
 def restrict_access(path: Path) -> None:
-    """Deny other users the access to this node's own file.
-
-    Kubernetes lets the group read and write all files of a volume if the pod has an `fsGroup`.
-    """
+    """Deny others access to this node's file. With an `fsGroup`, Kubernetes opens all of a volume to the group."""
     with suppress(OSError):  # `read_cluster_secrets` then reports what is wrong
         path.chmod(0o600)
 

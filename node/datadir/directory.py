@@ -1,7 +1,4 @@
-"""The data directory of a node: a lock against a second process, and the identity of the node.
-
-See docs/internals/formats.md.
-"""
+"""A node's data directory: a lock against a second process, and its identity. See docs/internals/formats.md."""
 
 import json
 import secrets
@@ -30,10 +27,7 @@ IDENTITY_FILE = "identity.json"
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The identity of a node.
-
-    `node_id` never changes. `generation` counts the starts, and is durable before it is used.
-    """
+    """A node's identity. `node_id` never changes. `generation` counts the starts, and is durable before it is used."""
 
     node_id: str
     name: str
@@ -68,7 +62,6 @@ def format_of_level(feature_level: int) -> int:
 
 
 def random_node_id() -> str:
-    """128 random bits as 32 hexadecimal digits."""
     return secrets.token_hex(16)
 
 
@@ -88,10 +81,7 @@ def read_identity(folder: Path) -> Identity | None:
 
 
 class DataDirectory:
-    """The directory of one node, created if necessary, and locked until `close`.
-
-    Raises FolderError if the directory can't be created, read, written or locked.
-    """
+    """A node's directory, created if necessary, and locked until `close`. Raises FolderError if it can't be used."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -100,7 +90,6 @@ class DataDirectory:
 
     @property
     def engine_path(self) -> Path:
-        """The directory of the engine's files."""
         return self.path / "engine"
 
     def identity(self) -> Identity | None:
@@ -160,10 +149,7 @@ class DataDirectory:
             return stored if stored.format >= wanted else self._store(replace(stored, format=wanted))
 
     def change_cluster(self, previous_id: str, cluster_id: str) -> Identity:
-        """Replace the cluster id after a recovery from a lost quorum. Idempotent. Durable on return.
-
-        Raises FolderError if the node belongs to neither cluster.
-        """
+        """Durably replace the cluster id after a recovery. Idempotent. Raises FolderError for a third cluster."""
         stored = self.identity()
         if stored is not None and stored.cluster_id == cluster_id:
             return stored
@@ -181,10 +167,7 @@ class DataDirectory:
     def replace_removed_node(
         self, *, name: str, cluster: str, engine: str, new_node_id: Callable[[], str] = random_node_id
     ) -> Identity:
-        """Store the identity of a new node in place of the removed one, whose engine must be gone.
-
-        Durable on return.
-        """
+        """Durably store the identity of a new node in place of the removed one, whose engine must be gone."""
         stored = self.identity()
         assert stored is not None, "the folder is new"
         assert stored.left, "the node of this folder was not removed"
@@ -202,7 +185,6 @@ class DataDirectory:
         return self._store(replace(stored, node_id=new_node_id(), cluster_id=""))
 
     def close(self) -> None:
-        """Release the directory."""
         self._lock.release()
 
     def _check_new(self) -> None:

@@ -99,10 +99,7 @@ class DirectoryDevice:
         return await asyncio.to_thread(self._adjust_ballast)
 
     def release_ballast(self) -> None:
-        """Delete the ballast if the device is almost full.
-
-        A process calls it before it writes anything else. Raises FolderError.
-        """
+        """Delete the ballast if the device is almost full. Call it before any other write. Raises FolderError."""
         held = self._ballast_bytes
         try:
             if held and read_disk_space(self._folder).free_bytes < held // 2:
@@ -181,11 +178,11 @@ class Reserve:
         self.reserved_bytes = 0
         """What the running copies are still expected to write."""
         self.is_check_due = asyncio.Event()
+        # What could be written at the last check before reaching the reserve, and before reaching half of it.
         self._above_reserve_bytes = self._above_half_bytes = inf
 
     @property
     def bytes(self) -> int:
-        """The reserve in bytes."""
         return reserve_in_bytes(self._reserve_bytes, self.space.total_bytes)
 
     def keep_for(self, compactions: CompactionSpace, space: DiskSpace) -> None:
@@ -224,7 +221,7 @@ class Reserve:
         """The free space above this percentage of the reserve, as of the last check. Negative if it is below."""
         floor = self.bytes * percent // 100 + self.compaction_bytes
         above = self.space.free_bytes + self.reusable_bytes - floor
-        on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200
+        on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200  # half must be really free
         return above if on_device >= 0 else min(above, on_device)
 
     @property
@@ -276,6 +273,7 @@ class TransferReservation:
         self._reserve = reserve
         self._left_bytes = 0
         self._replaceable_bytes: float = replaced_bytes
+        # What must stay free on the device while old rows are replaced. `_check` raises if its argument is positive.
         self._floor_bytes = reserve.bytes // (4 if reuses_space else 2)
         is_replacing = replaced_bytes > 0 and expected_bytes <= replaced_bytes
         if is_replacing and reserve.is_short and not reuses_space:

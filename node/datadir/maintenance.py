@@ -18,10 +18,7 @@ soon needs again what it would return, such as the space of its logs."""
 
 
 async def maintain_engine(engine: Engine, clock: Clock, batches_written: Callable[[], int]) -> None:
-    """Call `Engine.maintain` until cancelled. Raises EngineFailed.
-
-    `batches_written` must be cheap, unlike `Engine.stats`, which lists the files.
-    """
+    """Call `Engine.maintain` until cancelled. Raises EngineFailed. `batches_written` must not list files, for speed."""
     while True:
         started_at = clock.now()
         if await engine.maintain():

@@ -37,10 +37,7 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
 
 
 def member_directories(data_dir: Path) -> Sequence[Path]:
-    """The directories that a data directory stands for in an offline command. Raises FolderError.
-
-    It stands for itself, unless only further processes have members.
-    """
+    """The directories with members, or else `data_dir` alone, for an offline command. Raises FolderError."""
     further = [process_directory(data_dir, number) for number in further_members(data_dir)]
     if not further:
         return [data_dir]

@@ -3,6 +3,9 @@
 A replica that lacks an acknowledged write or a vote can undo what a majority has committed. So an engine that has lost
 anything is never used again. It is renamed and kept, and the node copies its data from the other nodes, into new
 replicas. If no other node has the data, the node does not start (DATA_LOSS). See docs/operate/troubleshoot.md.
+
+Each batch of an engine has a number. Its *position* is its id and its last number, and the *position file* beside it
+has the last synced one. An engine that is behind that file has lost batches.
 """
 
 import shutil
@@ -95,7 +98,6 @@ def _check_unnumbered(engine: Engine, synced: StoredPosition | PositionLost, clu
 
 
 def _find_missing_batches(position: EnginePosition, synced: StoredPosition | PositionLost) -> EngineLoss | None:
-    """Compare the engine's position with the last synced one."""
     if isinstance(synced, PositionLost):
         return EngineLoss(f"the file {POSITION_FILE} {synced}, so the last batches may be missing")
     expected = synced.position
@@ -366,10 +368,7 @@ def _is_readable(read: Callable[[bytes], object], stored: bytes) -> bool:
 
 
 def accept_engine(folder: DataDirectory, position: EnginePosition) -> None:
-    """Let the next start use the engine as it is. Idempotent. Raises OSError.
-
-    To be called when the batch of `stage_accepted_position` is durable.
-    """
+    """Let the next start use the engine, once its accepted position is durable. Idempotent. Raises OSError."""
     write_position_file(folder.path / POSITION_FILE, position)
     (folder.path / DAMAGE_FILE).unlink(missing_ok=True)
     sync_directory(folder.path)

@@ -4,6 +4,9 @@ A step is made from the leader's rows, which may be outdated: the replicas check
 A partition that has nothing to build takes the steps of its survey (survey.py).
 
 Followers apply each step as soon as it is committed, because applying many at once would delay client commands.
+
+A *step* is one log command that gives the next records of a partition their entries in one index, or removes them. The
+partition stores the position. A *round* is one step in each of a few partitions, followed by a pause.
 """
 
 import asyncio
@@ -90,7 +93,7 @@ class IndexBuilder:
 
     def set_feature_level(self, level: int) -> None:
         enabled = level >= SURVEYS_LEVEL, level >= COVERED_COUNTS_LEVEL
-        if enabled > (self.may_survey, self.may_survey_nesting):
+        if enabled > (self.may_survey, self.may_survey_nesting):  # the level has enabled more
             self.may_survey, self.may_survey_nesting = enabled
             for group in self._groups.group_ids:
                 self.wake(group)

@@ -100,9 +100,9 @@ class Catalogs:
         """Ask all groups, even if one fails, so that it does not hold up the others."""
         asked, replies, errors = list(groups), {}, []
         for start in range(0, len(asked), GROUPS_AT_ONCE):
-            some = asked[start : start + GROUPS_AT_ONCE]
-            found = await asyncio.gather(*(self._ask(group, request, by) for group in some), return_exceptions=True)
-            for group, reply in zip(some, found, strict=True):
+            batch = asked[start : start + GROUPS_AT_ONCE]
+            found = await asyncio.gather(*(self._ask(group, request, by) for group in batch), return_exceptions=True)
+            for group, reply in zip(batch, found, strict=True):
                 if isinstance(reply, BaseException):
                     errors.append(reply)
                 else:

@@ -2,6 +2,9 @@
 
 Version 0.2.0 could commit an entry without its claim, and `ringhold recover` can lose claims. Such a value is not
 protected, and two records may have it. See docs/internals/transactions.md.
+
+`ClaimAudit` reads each unique index in pages. `ClaimLookup` picks the entries whose claim does not name exactly their
+record. A transaction then locks these *doubtful* ones, restores missing claims and reports duplicates.
 """
 
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
@@ -175,6 +178,7 @@ class ClaimAudit:
                 slice_.renew()
             part = IndexPart(group, name)
             start = unread(part.bounds, rest).start
+            # A known duplicate before the start of a continued scrub stays the first one.
             is_first = self._first_duplicates.get(part, start) >= start
             async with aclosing(self._compare_from(part, start)) as steps:
                 async for step in steps:

@@ -82,7 +82,7 @@ class ClaimCollector:
 
     async def _take_turn(self, group: int, index_start: bytes) -> None:
         """Go on in one index for as long as many claims are void, at most to its end. Then rest."""
-        clock, end, count = self._context.clock, keys_with_prefix(index_start).end, 0
+        clock, end, valid = self._context.clock, keys_with_prefix(index_start).end, 0
         while self._has_claims(group):
             start, began = self._positions.pop(index_start, index_start), clock.now()
             rows = self._context.engine.scan(start, end, limit=PAGE_CLAIMS_MAX, bytes_max=PAGE_BYTES_MAX)
@@ -97,12 +97,13 @@ class ClaimCollector:
             except Damaged as error:
                 self._replica_set.rebuild_from_peers(group, f"a row is damaged: {error}")  # or the scrub reports it
                 void = 0
-            count = len(rows) - void
+            valid = len(rows) - void
             if void < VOID_SHARE_MIN * len(rows) or index_start not in self._positions:
                 break
-            await clock.sleep((clock.now() - began) * count / void)
+            # The more of the page was void, the shorter the pause.
+            await clock.sleep((clock.now() - began) * valid / void)
         for _ in range(IDLE_REST_FACTOR):
-            await clock.sleep(REST_S + REST_S_PER_CLAIM * count)
+            await clock.sleep(REST_S + REST_S_PER_CLAIM * valid)
             if self._observe_idle_s() < IDLE_AFTER_S:
                 break
 
@@ -115,10 +116,7 @@ class ClaimCollector:
         return now - self._changed_at
 
     async def _collect(self, group: int, name: bytes, rows: Sequence[tuple[bytes, bytes]]) -> int:
-        """Have the suspect claims of a page corrected. Returns how many were seen to be void.
-
-        Raises RingholdError and Damaged.
-        """
+        """Have a page's suspect claims corrected. Returns how many were void. Raises RingholdError and Damaged."""
         claims = {key[PREFIX_BYTES:]: decode_message(Claim, stored).keys for key, stored in rows}
         self.examined += len(claims)
         named = [(entry, key) for entry, keys in claims.items() for key in keys]

@@ -34,7 +34,6 @@ class CatalogCoordinator:
 
     @property
     def partitions(self) -> list[int]:
-        """The groups of all partitions."""
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
     def wake(self) -> None:

@@ -43,6 +43,7 @@ def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, cata
     has_many = level >= LATEST_RULES_LEVEL
     limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
     entries = catalog.entries[:]
+    # A definition takes one or more *places* of the limit. An index and its successor count as the larger of the two.
     places: dict[str, int] = {}
     for entry in entries:
         places[entry.name] = max(places.get(entry.name, 0), definition_of(entry).places if has_many else 1)
@@ -59,6 +60,7 @@ def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, cata
     if needed <= 0 or user is None or user.allows(Right.ADMIN):
         return
     own = sum(places[name] for name in {entry.name for entry in entries if manages(user, entry)})
+    # Before taking its last place, the user must hold less than SHARE_FACTOR times what is still free.
     if own + needed - 1 >= SHARE_FACTOR * (free - needed + 1):
         raise error_for(
             Reason.CHANGE_REFUSED,

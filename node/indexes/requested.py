@@ -1,4 +1,9 @@
-"""Parses the index definition in a request, and chooses the version of its *rules*: how it turns JSON into entries."""
+"""Parses the index definition in a request, and chooses the version of its *rules*: how it turns JSON into entries.
+
+FIRST_RULES (1) are those of release 0.2.0, and LATEST_RULES (2) the usual ones. Only an index that needs them gets
+POSITION_RULES (3), where a number in a path is also an array position, or SIGNED_RULES (4), where a leading "-" makes a
+field descending. `sent.rules` is 0 unless the request names a version. `rules_max` is the client's highest.
+"""
 
 from dataclasses import replace
 
@@ -54,10 +59,7 @@ def latest_rules_at(feature_level: int) -> int:
 def new_definition(
     sent: indexes_pb2.IndexDefinition, feature_level: int, rules_max: int = SIGNED_RULES
 ) -> IndexDefinition:
-    """The definition of an index that is about to be built, for a client that knows the rules up to `rules_max`.
-
-    Raises InvalidRequest and FEATURE_NOT_ENABLED.
-    """
+    """The definition to build, with rules up to `rules_max`. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
     wanted = parse_requested(sent, rules_max)
     check_notation_enabled(wanted, feature_level)
     check_defaults(wanted)

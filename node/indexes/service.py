@@ -1,4 +1,8 @@
-"""The service Indexes: creates, lists, rebuilds and drops declared indexes. Any gateway serves it."""
+"""The service Indexes: creates, lists, rebuilds and drops declared indexes. Any gateway serves it.
+
+Each change is a loop: `reconcile` reads the catalog and brings it to all partitions, and `replace` stores the changed
+one by compare-and-set. The next iteration spreads it and builds the response, or retries after a conflict.
+"""
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence

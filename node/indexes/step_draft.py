@@ -60,8 +60,9 @@ class StepDraft:
         has_gap = False
         for (stored_key, _), row in zip(rows, verify_checksums([stored for _, stored in rows]), strict=True):
             key = stored_key[PREFIX_BYTES:]
-            version, others, old, rest = split_row(row, name)
-            value = rest[:-NUMBER_BYTES] if row[0] == _EXPIRING else rest
+            # `old` are the record's encoded entries in this index, and `others` those in all other indexes.
+            version, others, old, value_and_expiry = split_row(row, name)
+            value = value_and_expiry[:-NUMBER_BYTES] if row[0] == _EXPIRING else value_and_expiry
             other_count = others.count(END) // 2  # may be too high
             try:
                 if (entries := direct.entries(value)) is None:
@@ -89,7 +90,7 @@ class StepDraft:
         # Only an applied failure lets it skip the rest. Replicas ignore the problem of a record that has changed since,
         # and would then call the index ready (P15).
         if examined and not (self._lacks_room and self._index.records_failed):
-            step.next = key + b"\x00"
+            step.next = key + b"\x00"  # an empty `next` ends the build or drop
         return step
 
     def _may_be_gap(self, value: bytes) -> bool:

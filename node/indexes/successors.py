@@ -53,6 +53,7 @@ def new_successor(current: CatalogEntry, wanted: IndexDefinition, index_id: int)
     successor = entry_of(wanted, index_id)
     successor.is_successor = True
     keeps_tokens = keeps_positions(definition_of(current), wanted)
+    # Page tokens are bound to `token_id`, so those of the old index stay valid if it is inherited.
     successor.token_id = (current.token_id or current.id) if keeps_tokens else index_id
     return successor
 

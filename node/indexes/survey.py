@@ -52,9 +52,9 @@ def next_survey_step(
         while not end or following < end:
             if work >= SURVEY_STEP_WORK_MAX:
                 return step_until(following)
-            (rest,) = keyspace.row_ranges([group], keyspace.Bounds(following, end))
+            (remaining,) = keyspace.row_ranges([group], keyspace.Bounds(following, end))
             rows = reader.scan(
-                *rest, limit=per_slice(SCANNED_ROW_WORK), bytes_max=SCANNED_BYTES_PER_WORK * WORK_PER_SLICE
+                *remaining, limit=per_slice(SCANNED_ROW_WORK), bytes_max=SCANNED_BYTES_PER_WORK * WORK_PER_SLICE
             )
             payloads = verify_checksums([stored for _, stored in rows])
             scan_work = ROW_WORK + max(len(rows) * SCANNED_ROW_WORK, sum(map(len, payloads)) // SCANNED_BYTES_PER_WORK)
@@ -74,4 +74,5 @@ def next_survey_step(
                 work += row_work
                 yield row_work
             following = rows[-1][0][keyspace.PREFIX_BYTES :] + b"\x00"
+    # An empty `next` ends the survey.
     return step_until(b"")

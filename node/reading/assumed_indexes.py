@@ -43,7 +43,7 @@ def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
         return False
     read = [each.index for each in spec.source.united] or [spec.source.index]
     for name in (*read, *map(_index_of, spec.test.where)):
-        if name in declared and outline.ready_ids.get(name, -1) != spec.source.declared.get(name):
+        if name in declared and outline.ready_ids.get(name, -1) != spec.source.declared.get(name):  # -1 equals no id
             return False
         # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.
         if name in outline.rebuilt_names and name not in spec.source.declared:

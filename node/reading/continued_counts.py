@@ -167,8 +167,8 @@ class CountByKey:
             if outer is None or not each.startswith(outer):
                 outer = each
                 yield SEEK_WORK
-                rest = bounds_after(keys_with_prefix(each), progress.last, descending=False)
-                if last := (yield from self._add_rows(rest)):
+                remaining = bounds_after(keys_with_prefix(each), progress.last, descending=False)
+                if last := (yield from self._add_rows(remaining)):
                     return last
         return b""
 
@@ -182,7 +182,7 @@ class CountByKey:
         while start < end and (
             rows := self._view.scan(start, end, limit=self._next_batch(), bytes_max=SCANNED_BYTES_MAX)
         ):
-            some: dict[bytes, list[bytes]] = {}
+            by_record: dict[bytes, list[bytes]] = {}
             for stored_key, stored in rows:
                 try:
                     entries = stored_entries(verified_row(group, stored)[ROW_HEAD_BYTES:])
@@ -192,11 +192,11 @@ class CountByKey:
                 if source.united:
                     selected = [escape(source.index.encode()) + each for each in united_pairs(entries, source)]
                 else:
-                    selected = [each for each in entries if bisect_right(edges, each) % 2]
-                some[key] = sorted({index_prefix + each + key for each in selected})
+                    selected = [each for each in entries if bisect_right(edges, each) % 2]  # odd: inside a range
+                by_record[key] = sorted({index_prefix + each + key for each in selected})
             self._read_bytes += (size := sum([len(stored) for _, stored in rows]))
             yield size
-            if last := (yield from add(some)):
+            if last := (yield from add(by_record)):
                 return last
             start = rows[-1][0] + b"\x00"
         return b""

@@ -1,7 +1,9 @@
 """Finds the first matches of an index query or a scan that has a filter, in many groups of one node.
 
 A filter may reject nearly all records, and testing one costs far more than reading its key. So records are tested about
-in the order of the page, and no further than the page needs. See docs/internals/query-execution.md.
+in the order of the page, and no further than the page needs. See docs/internals/query-execution.md. A *pair* is an
+index value with a record's key, or in a scan only the key. The *sieve* pretests a batch of records: it returns the
+positions that may match, each with whether that is certain.
 """
 
 from collections.abc import Callable, Sequence
@@ -120,10 +122,7 @@ class RecordTester:
     def test(  # noqa: C901 - a further generator would cost each record
         self, candidates: Sequence[Candidate]
     ) -> Sliced[tuple[int, list[Match]]]:
-        """Return how many were tested, and the matches among them. Raises RowsDamaged.
-
-        It tests at least one, and all unless the work of the page is used up.
-        """
+        """Test at least one, and all while the page has work left. Returns (tested, matches). Raises RowsDamaged."""
         sieved = (yield from self._sieved(candidates)) if self._surplus_misses >= SIEVED_AFTER_MISSES else None
         spec, times, work = self._spec, self._times, self.work
         read_at_once = self._filter.reader.read_at_once
@@ -166,7 +165,7 @@ class RecordTester:
                 tested = position + 1
                 break
         self.work = work
-        self._surplus_misses += tested - 2 * len(matches)
+        self._surplus_misses += tested - 2 * len(matches)  # misses minus matches
         self.examined += tested
         return tested, matches
 
@@ -287,10 +286,10 @@ def _index_matches(
             return NodeMatches(found, has_more=False, read_until=read.read_until)
         if examination.examined + skipped >= spec.limits.examined_max or not examination.has_work_left():
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
-        rest, limit_max = yield from _next_read(entries, pairs, len(groups))
-        if rest.end and rest.start >= rest.end:
+        remaining, limit_max = yield from _next_read(entries, pairs, len(groups))
+        if remaining.end and remaining.start >= remaining.end:
             return NodeMatches(found, has_more=False)
-        entries = entries.with_source(bounds=rest)
+        entries = entries.with_source(bounds=remaining)
 
 
 def _next_read(spec: QuerySpec, pairs: Sequence[GroupPair], groups: int) -> Sliced[tuple[Bounds, int]]:

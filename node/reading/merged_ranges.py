@@ -1,7 +1,8 @@
 """Reads several ranges of a compound index as one, in the order of the fields after those in which they differ.
 
 The pairs of such a query lack these leading fields, in its bounds and in its answer. So gateways merge and page them
-like any others. The ranges may also be those of united indexes. See docs/internals/query-execution.md.
+like any others. For example, `city in (a, b)` on an index of (city, age) has two ranges (*strands*), merged by age.
+The ranges may also be those of united indexes. See docs/internals/query-execution.md.
 """
 
 from bisect import insort
@@ -102,6 +103,7 @@ class MergedRanges:
         source = self._source
         start, end = bounds
         if source.united:
+            # The first byte numbers the branch.
             order = BranchOrder(source.united[start[0] - 1], start[:1], source.order_fields)
             start, end = start[1:], end[1:]
             index, leading = order.branch.index, order.leading(start)

@@ -3,6 +3,9 @@
 All groups are read in one engine view. Each group is scanned in small chunks, only as far as necessary: a page of 100
 matches from 64 groups needs two matches of most groups. The records of a single group are read in one pass, without a
 merge. A *pair* is an index value with a record's key, or in a scan only the key.
+
+Functions that return `Sliced` are generators that yield their work wherever they may pause. A page that reaches a limit
+of work ends early, and `read_until` is then the pair up to which it is complete.
 """
 
 from bisect import bisect_right
@@ -151,7 +154,7 @@ class GroupCount(NamedTuple):
     indexes: Sequence[IndexCount] = ()
     values: Sequence[tuple[bytes, int]] = ()
     mark: bytes = b""
-    """See continued_counts.py."""
+    """How the next page continues the count (continued_counts.py)."""
 
 
 class NodeCounts(NamedTuple):
@@ -282,20 +285,20 @@ def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTim
     The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
     those of the step before.
     """
-    (rest,) = spec.source.stored_ranges([group])
+    (remaining,) = spec.source.stored_ranges([group])
     matches: list[Match] = []
     chunk, size = 1, 0
     while True:
-        rows = view.scan(*rest, limit=chunk, reverse=spec.source.descending, bytes_max=BYTES_PER_SCAN)
-        some = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
-        matches += some
-        size += (added := response_bytes(some))
+        rows = view.scan(*remaining, limit=chunk, reverse=spec.source.descending, bytes_max=BYTES_PER_SCAN)
+        scanned = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
+        matches += scanned
+        size += (added := response_bytes(scanned))
         is_at_end = len(rows) < chunk and sum([len(stored) for _, stored in rows]) < BYTES_PER_SCAN
         if is_at_end or len(matches) > spec.limits.matches_max or (size > spec.limits.bytes_max and len(matches) > 1):
             break
         fitting = max(0, spec.limits.bytes_max - size) * len(rows) // added
         chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limits.matches_max + 1 - len(matches))
-        rest = _after(rest, rows[-1][0], spec)
+        remaining = _after(remaining, rows[-1][0], spec)
         yield added // READS_PER_PARSE
     page = matches[: spec.limits.matches_max]
     if size > spec.limits.bytes_max:
@@ -329,15 +332,15 @@ def count_in_slices(
     )
     chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.test.where else per_slice(PAIR_WORK)
     parts = spec.source.ranges_in_order() if spec.source.ranges else [spec.source.bounds]
-    for group in groups[: -(-COUNTED_SEEKS_MAX // max(1, len(parts)))]:
+    for group in groups[: -(-COUNTED_SEEKS_MAX // max(1, len(parts)))]:  # divides, rounding up
         counted = 0
         indexes: list[IndexCount] = []
         values: Counter[bytes] = Counter()
         for whole in (yield from _occupied_ranges(view, group, spec.source, parts)):
-            rest = whole
+            remaining = whole
             while True:
                 chunk = min(left, chunk_max)
-                (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.source.descending)
+                (keys,) = view.scan_keys([remaining], limit=chunk, reverse=spec.source.descending)
                 is_cut = False
                 if spec.source.all_indexes:
                     indexes = sum_indexes([*indexes, *entry_sizes(group, keys)])
@@ -357,7 +360,7 @@ def count_in_slices(
                 yield (len(keys) + PAIRS_PER_SEEK) * pair_work
                 if len(keys) < chunk:
                     break
-                rest = _after(rest, keys[-1], spec)
+                remaining = _after(remaining, keys[-1], spec)
         counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
         names_left -= len(indexes) + len(values)
     return NodeCounts(counts, spec.limits.matches_max - left)
@@ -402,10 +405,7 @@ def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sli
 def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
 ) -> Sliced[FoundPairs]:
-    """Return the first `matches_max` + 1 pairs of all groups together, in order.
-
-    A group is read further only while its next pair may be among them.
-    """
+    """The first `matches_max` + 1 pairs of all groups, in order. Reads on only in groups that may have more of them."""
     is_first_round = True
     chunk = min(spec.limits.matches_max + 1, -(-spec.limits.matches_max // max(1, len(groups))) + CHUNK_SPARE)
     ranges = spec.source.stored_ranges(groups)
@@ -482,23 +482,23 @@ def _first_pairs_of_ranges(
     skips_pairs = spec.test.where or spec.test.key_prefixes or spec.test.hash_tag
     parts = spec.parts()
     for part, following in zip_longest(parts, parts[1:]):
-        rest = part.with_limits(
+        limited = part.with_limits(
             matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
         )
-        some = yield from _first_pairs(view, groups, rest, times, effort)
-        found += some.pairs
-        examined += some.examined
-        if some.read_until or len(found) > spec.limits.matches_max:
-            return FoundPairs(found, examined, some.read_until)
+        of_part = yield from _first_pairs(view, groups, limited, times, effort)
+        found += of_part.pairs
+        examined += of_part.examined
+        if of_part.read_until or len(found) > spec.limits.matches_max:
+            return FoundPairs(found, examined, of_part.read_until)
         if (
             following
-            and some.examined
+            and of_part.examined
             and (effort.is_enough() or (skips_pairs and examined >= spec.limits.examined_max))
         ):
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.source.descending else following).source.bounds.start
             return FoundPairs(found, examined, between if END in between else between + END)
-        yield range_work(groups, some.examined)
+        yield range_work(groups, of_part.examined)
     return FoundPairs(found, examined)
 
 
@@ -606,7 +606,7 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
         entries = split_indexes(row[ROW_HEAD_BYTES:])
     except ValueError as error:
         raise RowsDamaged(group, f"the index entries of a row can't be read: {error}") from error
-    return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in where)
+    return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in where)  # odd: inside a range
 
 
 def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:

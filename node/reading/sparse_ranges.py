@@ -34,11 +34,9 @@ class SparseRanges:
     def first_keys(
         self, begins: Sequence[bytes], ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False
     ) -> dict[tuple[int, int], list[bytes]]:
-        """The first keys of each of the ascending `ranges` under each prefix in `begins`, by the positions of both.
-
-        Empty ranges are left out.
-        """
+        """The first keys of each non-empty range under each prefix, by (prefix number, range number). Ranges ascend."""
         found: dict[tuple[int, int], list[bytes]] = {}
+        # First try one scan over all ranges of each prefix. One with too many keys is dense: a seek per range.
         dense: Sequence[int] = range(len(begins))
         if len(ranges) >= RANGES_MIN and self._failures_ahead < FAILURES_AHEAD_MAX:
             dense = []

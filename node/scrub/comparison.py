@@ -1,6 +1,8 @@
 """Compares this node's replicas with their peers, finds the records that differ, and tracks them until they agree.
 
-Nothing is repaired without an operator, because the majority can be wrong.
+`GroupComparison` accompanies one scrub of one replica, and asks a peer for the digest of each range (digests.py). If it
+differs, `ReplicaComparison` bisects the range on all voters for the first and last differing key, and finds the
+minority. Nothing is repaired without an operator, because the majority can be wrong.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 A digest is a sum of hashes, so applied entries can update it while the range is read in slices. No engine view stays
 open, and nothing is written. See "Comparing replicas" in docs/internals/storage.md.
+
+A node *reads* a range and *seals* its digest: the range is then fixed, and the digest is noted at each applied log
+index. A peer does the same, and answers with its digest at an index at least as late. The two are compared at that one.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -112,13 +115,13 @@ class ReplicaDigest:
         start, end = self.bounds
         if start == end and not self._is_sealed:  # as long as the scrub reads the replica's indexes
             return
-        if changes is not self._batch:
+        if changes is not self._batch:  # a new batch, so the engine has all of the last one
             self._batch = changes
             self._staged = {}
         for key in [key for key in changes if start <= key < end]:
             old = self._staged[key] if key in self._staged else self._engine.get(key)
             new = changes[key]
-            if new is old:
+            if new is old:  # an earlier entry of this batch has made the change, or there is still no row
                 continue
             self._staged[key] = new
             if old is not None:
@@ -147,7 +150,8 @@ class LocalDigests:
         self._lag_s_max = LAG_S_MAX * timeout_factor
         throttle = partial(SnapshotThrottle, clock=clock, bytes_per_s_max=0, loop_share=LOOP_SHARE)
         self._requested_throttle = throttle(pace=partial(self._pacer.observe_work, Job.SCRUB))
-        # Background scrubs run most of the time. As a job of the pacer, they would leave it without a baseline.
+        # The pacer compares the latency of commands with that while no job runs. Background scrubs run most of the
+        # time, so they are not its jobs, and get a fixed quarter of LOOP_SHARE instead.
         self._background_throttle = throttle(pace=lambda _: 1 / 4)
         self._requests = 0
         self.withheld: set[int] = set()
@@ -175,7 +179,7 @@ class LocalDigests:
             raise NotCompared("the record is corrupt")  # this node's scrub repairs that without an operator
         throttle = self._requested_throttle if is_requested else self._background_throttle
         digest.restart(bounds.start)
-        while digest.bounds != bounds and digest.fullness < 2:
+        while digest.bounds != bounds and digest.fullness < 2:  # up to twice the size of a scrub's range
             began_at = self._clock.now()
             digest.read_slice(bounds.end)
             now = self._clock.now()

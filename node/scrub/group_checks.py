@@ -1,7 +1,8 @@
 """Verifies the rows of a healthy replica in order: their formats, their index entries and the group's counters.
 
 Each *portion* of rows is read, added to the sweep's sums (sweep.py) and passed by the cursor without a pause, so every
-write is either before or after it.
+write is either before or after it. If the sums or counters are wrong at the end, the sweep reads the rows again as a
+*search*, to name the keys.
 """
 
 from collections.abc import Callable, Sequence

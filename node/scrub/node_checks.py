@@ -1,4 +1,8 @@
-"""Verifies the data that is not replicated state: Raft logs, votes, and the node's own records."""
+"""Verifies the data that is not replicated state: Raft logs, votes, and the node's own records.
+
+A check is a generator that reads a slice of rows, verifies their checksums and encodings, and reports a ScrubStep.
+`rest` is the part of the range that an interrupted scrub has not read yet, or None to read all of it.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -25,20 +29,20 @@ CheckRows: TypeAlias = Callable[[Sequence[Row]], ScrubStep]
 
 def check_log_and_vote(checking: CheckContext, group: int, rest: Bounds | None) -> Sliced[None]:
     """Verify the log, the vote and the record that every replica has."""
-    vote, replica = keyspace.vote_key(group), keyspace.replica_key(group)
+    vote_key, record_key = keyspace.vote_key(group), keyspace.replica_key(group)
     with closing(checking.open_view()) as view:
-        size = sum(len(view.get(key) or b"") for key in (vote, replica))
+        size = sum(len(view.get(key) or b"") for key in (vote_key, record_key))
         findings = [
-            *check_single(view, vote, HardState.FromString, DamagedPart.VOTE, "the vote"),
-            *check_single(view, replica, ReplicaRecord.FromString, DamagedPart.REPLICA, "the record of the replica"),
+            *check_single(view, vote_key, HardState.FromString, DamagedPart.VOTE, "the vote"),
+            *check_single(view, record_key, ReplicaRecord.FromString, DamagedPart.REPLICA, "the record of the replica"),
         ]
     yield checking.report(ScrubStep(2, size, findings))
-    summary = keyspace.log_summary_key(group)
+    summary_key = keyspace.log_summary_key(group)
     check_summary = content_check(LogSummary.FromString, DamagedPart.LOG, lambda _: "the summary of the log")
     with closing(checking.open_view()) as view:
-        stored = view.get(summary)
+        stored = view.get(summary_key)
     if stored is not None:
-        yield checking.report(check_summary([(summary, stored)]))
+        yield checking.report(check_summary([(summary_key, stored)]))
     check_entries = content_check(
         LogEntry.FromString,
         DamagedPart.LOG,
@@ -56,6 +60,7 @@ def check_node_records(checking: CheckContext) -> Sliced[None]:
 def check_range(checking: CheckContext, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> Sliced[None]:
     """Verify all rows that a range contains now. Each slice has its own view."""
     with closing(checking.open_view()) as view:
+        # Skip what was read before, and stop at the present last row, because a log grows while it is read.
         start, end = occupied(view, unread(bounds, rest))
     while True:
         with closing(checking.open_view()) as view:
@@ -74,7 +79,7 @@ def content_check(decode: Decode[Any], part: DamagedPart, name_of: Callable[[byt
         findings = [
             ScrubFinding(part, f"{name_of(stored_key)}: {problem}", stored_key)
             for stored_key, problem in problems
-            if isinstance(problem, str)
+            if isinstance(problem, str)  # `parse` returns the decoded content, or a string that says why it can't
         ]
         return ScrubStep(len(rows), size_of(rows), findings)
 
@@ -100,7 +105,6 @@ def is_damaged(engine: Engine, stored_key: bytes) -> bool:
 
 
 def checksum_problem(stored: bytes) -> str:
-    """The reason why a checksum is wrong. Empty if it is right."""
     try:
         verify_checksum(stored)
     except Damaged as error:

@@ -49,6 +49,7 @@ def check_records(catalog: Outline | None, rows: Sequence[Row]) -> Sliced[list[S
         # Most records have exactly the entries that a write would derive now, and need not be taken apart.
         entries, values = parts
         expected = yield from derive_all(catalog.deriver, [key[PREFIX_BYTES:] for key, _ in rows], values)
+        # `expected` has None for a record that a write would refuse.
         if entries == expected:
             return []
         unusual = [

@@ -123,10 +123,7 @@ class ScrubThrottle:
 
 
 class LiveSweep:
-    """Keeps one sweep in step with the writes to its replica, also while its scrub is paused.
-
-    The sweep of the background scrub `is_stored`, so that it survives a crash.
-    """
+    """Keeps a sweep in step with its replica's writes, even during pauses. If it `is_stored`, it survives a crash."""
 
     def __init__(self, *, engine: Engine, replica_set: ReplicaSet, write_loop: WriteLoop, is_stored: bool) -> None:
         self._engine = engine
@@ -308,7 +305,6 @@ class Scrubber:
 
     @property
     def is_request_running(self) -> bool:
-        """Whether a requested scrub is running."""
         return self._requested is not None
 
     def close(self) -> None:

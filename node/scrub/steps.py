@@ -102,7 +102,7 @@ def check_single(
 
 
 def parse(stored: bytes, decode: Decode[Content]) -> Content | str:
-    """The content of a stored value, or the reason why it can't be read."""
+    """The decoded content of a stored value. If it is damaged, a string with the reason is returned instead."""
     try:
         return decode(verify_checksum(stored))
     except Damaged as error:

@@ -171,7 +171,7 @@ class Sweep(msgspec.Struct):
     def _follow_records(self, old: list[Row], new: list[Row]) -> None:
         """Correct the sums for changed records. An entry behind the cursor changes too, which cancels out."""
         ends = sum([stored.count(END, ENTRIES_AT, entries_end(stored)) for _, stored in old + new])
-        if ends // 2 > FOLLOWED_ENTRIES_MAX:
+        if ends // 2 > FOLLOWED_ENTRIES_MAX:  # each entry has two ENDs
             self.are_sums_void = True
             return
         changed = listed_entries(self.group, old) ^ listed_entries(self.group, new)

@@ -60,7 +60,7 @@ def nested_indexes_in(content: bytes, outline: Outline) -> list[int]:
     state, and must not change without a new feature level.
     """
     value = value_of(content)
-    if value.find(b"[") == value.rfind(b"["):
+    if value.find(b"[") == value.rfind(b"["):  # at most one bracket
         return []
     names = None
     if len(value) <= SEARCHED_BYTES_MAX:

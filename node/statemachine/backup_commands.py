@@ -36,7 +36,7 @@ def encode_backup_command(command: BackupCommand) -> bytes:
 
 
 def parse_backup_command(encoded: bytes) -> BackupCommand:
-    """Decode and check a BackupCommand. Raises UnknownCommand."""
+    """Decode a BackupCommand, and check that its ids fit its kind and numbers are bounded. Raises UnknownCommand."""
     try:
         command = BackupCommand.FromString(encoded[len(BACKUP_COMMAND) :])
     except DecodeError as error:

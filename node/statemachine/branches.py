@@ -1,4 +1,8 @@
-"""Evaluates the comparisons and the branches of a transaction on the records of one partition."""
+"""Evaluates the comparisons and the branches of a transaction on the records of one partition.
+
+In a transaction over partitions, this partition is the home. `step.decide` then brings what the parts *elsewhere* have
+reported: failed comparisons, and for each branch its refusal, the bytes read and the unique entries gained.
+"""
 
 from collections.abc import Callable, Sequence
 from itertools import accumulate

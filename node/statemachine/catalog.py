@@ -3,9 +3,12 @@
 The system group has the original. Each partition has a copy, and the state of each index in its own rows. See
 docs/internals/indexes.md.
 
-Looping over a large catalog in every partition would stall the node. An *outline* is a copy without the positions and
+Looping over a large catalog in every partition would stall the node. An *outline* is a copy without the cursors and
 counters of builds, so it is identical in all partitions whose indexes have the same states. A node checks each outline
 once and derives its lookup tables from it. A write finds its indexes by a binary search among the prefixes.
+
+An index goes from BUILDING to READY or FAILED, and when it is dropped through DROPPING to DROPPED. It begins as
+NAME_TAKEN instead if explicit entries use its name. A *position* is a place in `GroupCatalog.indexes`.
 """
 
 from collections.abc import Callable, Container, Mapping
@@ -255,8 +258,6 @@ def outline_of(payload: bytes) -> Outline:
 
 
 class CatalogCopy(NamedTuple):
-    """The catalog of one group, with its outline."""
-
     stored: GroupCatalog
     outline: Outline
 
@@ -288,12 +289,10 @@ def load_copy(reader: Reader | StagedBatch, group: int) -> CatalogCopy:
 
 
 def load_catalog(reader: Reader | StagedBatch, group: int) -> GroupCatalog:
-    """Read a group's catalog, without its outline. Raises Damaged."""
     return load_copy(reader, group).stored
 
 
 def decode_catalog(payload: bytes) -> GroupCatalog:
-    """Decode a group's catalog, without its outline. Raises ValueError."""
     return decode_copy(payload).stored
 
 

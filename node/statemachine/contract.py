@@ -25,10 +25,7 @@ class StateMachine(Protocol):
     """The state of the group after the last `apply`."""
 
     def parse(self, index: int, entry: LogEntry) -> None:
-        """Parse the commands of an entry that a leader has sent, before it is appended. `apply` needs the result again.
-
-        Raises UnknownCommand.
-        """
+        """Parse a leader's entry before it is appended, and keep the result for `apply`. Raises UnknownCommand."""
 
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
         """Return the keys that `apply` will read, so that the rows for many entries can be read at once.

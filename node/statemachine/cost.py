@@ -81,7 +81,7 @@ class Cost(msgspec.Struct):
         self.work += written + deleted
 
     def add_entries(self, key: bytes, old: list[bytes], new: list[bytes]) -> tuple[list[bytes], list[bytes]]:
-        """Count the change of the index entries of a record. Returns those that it loses, and those that it gains."""
+        """Compare a record's old and new index entries, and count the difference. Returns (lost, gained)."""
         self.work += (len(old) + len(new)) * ENTRY_WORK
         if old and new:
             kept = {*old} & {*new}
@@ -98,7 +98,7 @@ class Cost(msgspec.Struct):
 def entries_in(content: bytes) -> tuple[int, int]:
     """The number and the size of the index entries in a content, without parsing them. The number may be too high."""
     size = int.from_bytes(content[:SIZE_BYTES], "big")
-    return content.count(END, SIZE_BYTES, SIZE_BYTES + size) // 2, size
+    return content.count(END, SIZE_BYTES, SIZE_BYTES + size) // 2, size  # name and value each end with END
 
 
 def parsing_work(encoded: bytes) -> int:

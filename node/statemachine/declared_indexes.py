@@ -1,6 +1,8 @@
 """Applies the commands that give a partition a new catalog, and the steps that build and drop an index (P15).
 
 These commands need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
+Its *stamp* must also be the partition's `catalog_stamp`, which changes with each adopted catalog. A step lists records
+with the version that the leader has read and their new entries, and moves the position on to its `next` key.
 """
 
 from collections.abc import Iterable, Sequence
@@ -278,7 +280,7 @@ class DeclaredIndexes:
         cost.written += (written := len(key) + len(content))
         cost.work += written + len(others) * LISTED_BYTE_WORK
         changed = old + new
-        if changed.count(keyspace.END) != 2:
+        if changed.count(keyspace.END) != 2:  # not exactly one entry
             self._replace_index_rows(key, split_entry_list(old), split_entry_list(new), staged)
             return
         # The same, but faster, for a record that gains or loses its only entry.

@@ -31,6 +31,7 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
                 yield decoding_work(content)
             value = value_of(content)
             indexes = deriver.on_key(key)
+            # The fast path gives None for a value that needs the general one, which can pause.
             entries = indexes.direct.entries(value)
             work = 0
             if entries is None:

@@ -206,10 +206,7 @@ def split_valid_indexes(content: bytes) -> list[bytes]:
 
 
 def split_indexes(content: bytes) -> list[bytes]:
-    """The encoded index entries of a content. Each is what an index key has between its prefix and the record's key.
-
-    They include the derived ones. Raises ValueError if they can't be read.
-    """
+    """All entries of a content, each as an index key has it between prefix and record key. Raises ValueError."""
     start, entries = SIZE_BYTES, []
     try:
         end = start + _read_size(content)[0]
@@ -408,7 +405,6 @@ def encode_effect(kind: int, number: int) -> bytes:
 
 
 def encode_refusal(kind: int, message: bytes) -> bytes:
-    """The effect for one of REFUSED_WITH_MESSAGE."""
     return encode_effect(kind, len(message)) + message
 
 
@@ -506,10 +502,8 @@ def lacks_rows(outcome: bytes) -> bool:
 
 
 def fingerprint_in(outcome: bytes) -> bytes:
-    """The fingerprint in an encoded outcome."""
-    return outcome[9:17]
+    return outcome[9:17]  # after the verdict and the log time
 
 
 def effects_in(outcome: bytes) -> bytes:
-    """The effects in an encoded outcome."""
     return outcome[_OUTCOME_HEAD.size :]

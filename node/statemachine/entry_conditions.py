@@ -22,7 +22,7 @@ def meets_conditions(row: bytes, operand: bytes) -> bool:
     """Whether a valid row has an entry within each condition."""
     entries = split_indexes(row[ROW_HEAD_BYTES:])
     conditions = [_split(each, EDGES_MAX) for each in _split(operand, CONDITIONS_MAX)]
-    return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in conditions)
+    return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in conditions)  # odd: inside a range
 
 
 def _join(items: Iterable[bytes]) -> bytes:

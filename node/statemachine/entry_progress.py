@@ -12,7 +12,12 @@ from ..storage.checksums import Damaged
 
 
 class EntryProgress(msgspec.Struct):
-    """The progress within one log entry (UnfinishedEntry in records.proto), and its finished commands' `outcomes`."""
+    """The progress within one log entry (UnfinishedEntry in records.proto), and its finished commands' `outcomes`.
+
+    `history_changes` is the history's length before the entry. The running command has the `version` of its first
+    change, and has done `operations` with these `effects`. While `version` is 0, `operations` counts the keys checked
+    for expiry. `range_bytes` is what a DELETE_RANGE has deleted, and `index_rows` the postponed rows done of a record.
+    """
 
     history_changes: int
     outcomes: list[bytes]

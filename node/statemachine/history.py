@@ -103,8 +103,6 @@ def size_of(change: bytes) -> int:
 
 
 class History:
-    """The history of one group."""
-
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
@@ -123,6 +121,7 @@ class History:
         state = self._state
         state.history_until_ms = state.log_time_ms + HISTORY_KEPT_MS
         if kind == KEEP_ELASTIC_HISTORY:
+            # The excess is stored as the log time at which it will have shrunk to nothing. 0 means not elastic.
             state.history_excess_until_ms = max(1, state.history_excess_until_ms)
 
     def record(

@@ -3,9 +3,11 @@
 A small transaction can delete 250 records with 4,096 entries each, and must change all records in one engine write. So
 a replica may *postpone* index rows: with a record it stores which entries the index still has for it, and writes the
 difference in the next slices. Until then it applies nothing else of the partition, and answers no index query of it.
-See docs/internals/network.md.
+See docs/internals/consensus.md, "Postponed index rows".
 
-A row of the kind POSTPONED has the key of its record. Its payload is a content (encoding.py) without a value.
+A record's *content* is `size of the entries (4) | entries | value`. An entry is stored as `size (4) | name | value`,
+with name and value each ending in END. Its *index row* has the key `prefix | name | value | record's key`, and no
+value. A row of the kind POSTPONED has the key of its record, and the old content without the value as its payload.
 """
 
 from collections import Counter
@@ -29,7 +31,7 @@ LOOKUPS_MAX = 32
 """The unique entries of a postponed record that are looked up one by one. With more, parsing it costs less."""
 
 LONG_LIST_VALUES_MAX = RECORD_ENTRIES_MAX
-"""The `long_list_values` of a command that has no pause. Any one record must fit."""
+"""The limit for the sum of `long_list_values` in a command that can't pause. Any one record must fit."""
 
 WARMED_ENTRY_BYTES_MAX = 16 * 1024
 """The index rows of a record with more entries are not prefetched: parsing them would hold the GIL."""
@@ -49,13 +51,13 @@ class IndexRows:
         """Delete the entries that only the old content has, and add those that only the new one has, now or later."""
         self._indexes.note_value(new_content, staged)
         new = without_value(new_content)
-        if old_content.startswith(new):
+        if old_content.startswith(new):  # the same entries, because both begin with their size
             return
         entries = split_valid_indexes(new)
         if len(entries) > 1:  # never later, because replicas do not postpone the same records
             self._indexes.note_entries(entries, staged)
         old = NO_INDEXES if old_content is NO_INDEXES else without_value(old_content)
-        count = (old.count(END) + new.count(END)) // 2
+        count = (old.count(END) + new.count(END)) // 2  # each entry has two ENDs
         work = len(old) + len(new) + count * (len(key) + ROW_WORK + ENTRY_WORK)
         # Once a record is postponed, its old content no longer says what the index has. So all later ones are, too.
         if self._state.postponed_records or staged.cost.work + work > staged.postpone_at_work:
@@ -66,6 +68,7 @@ class IndexRows:
             staged.cost.work += work
             self._write(key, (), entries, staged)
         else:
+            # `add_entries` counts the cost, and returns the difference: (lost, gained).
             self._write(key, *staged.cost.add_entries(key, stored_entries(old), entries), staged)
 
     def _postpone(self, key: bytes, old: bytes, new: bytes, staged: StagedBatch) -> None:
@@ -78,7 +81,7 @@ class IndexRows:
         if any(name in old or name in new for name in names):
             had = self._unique_entries(key, old, staged)
             has = [entry for entry in split_valid_indexes(new) if entry.startswith(names)]
-            self._write(key, *Cost().add_entries(key, had, has), staged)  # `catch_up` counts them
+            self._write(key, *Cost().add_entries(key, had, has), staged)  # only the difference: `catch_up` counts
 
     def _unique_entries(self, key: bytes, old: bytes, staged: StagedBatch) -> list[bytes]:
         """The entries of a stored record in unique indexes. If they are few, its thousands of others are not parsed."""
@@ -109,10 +112,10 @@ class IndexRows:
         """Write one record's postponed rows. False after a pause; the record, and so its difference, stays the same."""
         stored = staged.get(row_key(self._group, key))
         new = [] if stored is None else stored_entries(verify_checksum(stored)[ROW_HEAD_BYTES:])
-        lost, gained = Cost().add_entries(key, old, new)
+        lost, gained = Cost().add_entries(key, old, new)  # only the difference; the loop counts the cost
         changed = [*lost, *gained]
         cost = staged.cost
-        for entry in changed[progress.index_rows :]:
+        for entry in changed[progress.index_rows :]:  # earlier slices have written the first ones
             index_key = self._index_prefix + entry + key
             if progress.index_rows < len(lost):
                 staged.changes[index_key] = None
@@ -140,7 +143,8 @@ def changed_index_keys(
 ) -> list[bytes]:
     """The index rows that writing these contents will roughly add and delete, for prefetching (`FurtherKeys`).
 
-    The rows in `built` instead gain those entries, and keep their others.
+    `contents` and `built` are by the stored key of a record, such as `key`, whose present row is `stored`. The rows in
+    `built` instead gain those entries from a build step, and keep their others.
     """
     if key not in contents:
         return []
@@ -163,8 +167,9 @@ def without_value(content: bytes) -> bytes:
 def long_list_values(old_content: bytes, new_content: bytes, unique_names: Sequence[bytes]) -> int:
     """The unique values in long lists that a record has before or after a change; 0 if it keeps all its entries.
 
-    A list is long if the first rules do not allow it. The count is exact, and so 0 wherever a replica of 0.2.0 must
-    give the same outcome. A content is empty if there is no record. Raises Damaged.
+    A *long list* is more than FIRST_ENTRIES_MAX entries of one record in one index, which release 0.2.0 does not allow.
+    The count is exact, and so 0 wherever a replica of 0.2.0 must give the same outcome. A content is empty if there is
+    no record. Raises Damaged.
     """
     old = without_value(old_content or NO_INDEXES)
     new = without_value(new_content or NO_INDEXES)

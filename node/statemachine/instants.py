@@ -49,8 +49,6 @@ class ReadStep(NamedTuple):
 
 
 class ConsistentSnapshots:
-    """The consistent snapshots of one partition."""
-
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
@@ -71,10 +69,10 @@ class ConsistentSnapshots:
         return any(each.has_ended or is_over(each, log_time_ms, is_disk_full) for each in self._state.instants)
 
     def apply(self, command: BackupCommand, staged: StagedBatch) -> None:
-        """Begin, extend, end or sweep a snapshot. Commands of other kinds change nothing."""
+        """Begin, extend, end or sweep (delete the preserved rows of) a snapshot. Other commands change nothing."""
         state, kept = self._state, self.find(command.instant)
         match command.WhichOneof("kind"):
-            case "marker" if not command.marker.HasField("kept_from"):  # a point preserves no rows
+            case "marker" if not command.marker.HasField("kept_from"):  # a restore point preserves no rows
                 self._begin(command.instant, command.marker)
             case "keep_ms" if kept is not None:
                 kept.until_ms = state.log_time_ms + command.keep_ms
@@ -140,6 +138,7 @@ class ConsistentSnapshots:
         start = max(prefix, after + b"\x00")
         rows: dict[bytes, bytes] = {}
         last = b""
+        # Preserved rows come second, and so replace the current ones.
         for place in (self._row_prefix, preserved_key(self._group, instant.marker, b"")):
             end = place + last + b"\x00" if last else prefix_end(place + prefix)
             if place + start < end:
@@ -156,7 +155,7 @@ class ConsistentSnapshots:
                 break
             row = verify_checksum(rows[key])
             if (kind := row[:1]) == ROW or (kind == EXPIRING_ROW and row[-NUMBER_BYTES:] > log_time):
-                if row[1:9] <= revision:
+                if row[1:9] <= revision:  # the row's version
                     keys.append(key)
                     kept.append(row)
             elif row and kind != EXPIRING_ROW:

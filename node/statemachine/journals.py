@@ -2,6 +2,9 @@
 
 A consistent snapshot (`instant`) keeps the old row of each changed record, and a journal the new one. Restore points
 divide a journal into numbered *intervals*. An interval has only the last row of each key, so it holds the net changes.
+Writes go to the interval `current`, and those from `first` on are kept; *sweeps* delete the earlier ones. A journal has
+ended once `first` exceeds `current`. A *marker* is the log command that begins a snapshot or makes a restore point. A
+journal also lists (*witnesses*) the latest snapshots, to show that a backup belongs to its history.
 """
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, Journal
@@ -34,8 +37,6 @@ JOURNAL_MARK = 2**63
 
 
 class Journals:
-    """The journals of one partition."""
-
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state

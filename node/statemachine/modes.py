@@ -1,6 +1,7 @@
 """The *mode* of a cluster (normal, frozen or standby), and the commands that it refuses. See docs/internals/backup.md.
 
-Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it.
+Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it. A
+mode's `step` numbers its changes. A command that begins with STANDBY_STEP is applied only by a standby at that step.
 """
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot

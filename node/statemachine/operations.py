@@ -322,7 +322,6 @@ class ParsedCommand(msgspec.Struct, frozen=True):
 
     @property
     def operation_count(self) -> int:
-        """See `Command`."""
         return len(self.operations)
 
 
@@ -580,14 +579,12 @@ def keeps_rows(operations: Sequence[Operation]) -> bool:
 
 
 def changed_keys(operations: bytes) -> list[bytes]:
-    """The keys of encoded operations, in their order."""
     return [key for _, key, _ in parse_operations(operations)]
 
 
 def encode_set(
     key: bytes, value: bytes, indexes: Iterable[IndexEntry] = (), condition: Condition | None = None, ttl_ms: int = 0
 ) -> bytes:
-    """The operation that stores a record."""
     if ttl_ms:
         content = ttl_ms.to_bytes(NUMBER_BYTES, "big") + encode_content(value, indexes)
         return encode_operation(SET_WITH_TTL, key, content, condition)
@@ -603,7 +600,6 @@ def encode_set_keeping_ttl(
 
 
 def encode_delete(key: bytes, condition: Condition | None = None) -> bytes:
-    """The operation that deletes a record."""
     return encode_operation(DELETE, key, b"", condition)
 
 
@@ -665,6 +661,5 @@ def encode_operation(kind: int, key: bytes, content: bytes = b"", condition: Con
 
 
 def key_of(operation: bytes) -> bytes:
-    """The key of an encoded operation."""
     _, size, _ = _OPERATION_HEAD.unpack_from(operation)
     return operation[_OPERATION_HEAD.size : _OPERATION_HEAD.size + size]

@@ -35,8 +35,6 @@ from .sizes import sizes_of
 
 
 class FullQuotas:
-    """The quotas that are used up."""
-
     def __init__(self, quotas: Iterable[Quota]) -> None:
         self.quotas = tuple(quotas)
         self._prefixes = tuple(quota.prefix for quota in self.quotas)

@@ -59,7 +59,7 @@ class RangeDigest:
         self._hash = blake2b(digest_size=DIGEST_BYTES)
 
     def add(self, pair: bytes, row: bytes) -> None:
-        self._hash.update(len(pair).to_bytes(4, "big") + pair + row[1:9])
+        self._hash.update(len(pair).to_bytes(4, "big") + pair + row[1:9])  # the row's version
 
     def value(self) -> bytes:
         return self._hash.digest()
@@ -178,6 +178,7 @@ class RangeChecks:
             progress = RangeComparison(command, staged)
             progress.steps = self._steps(tokens, progress)
         progress.staged = staged
+        # The steps continue where the last call has paused.
         for may_hold in progress.steps:
             if not may_hold:
                 return False

@@ -2,6 +2,10 @@
 
 It applies each command at most once (P3). A row, the deduplication record and the state of the group are written
 atomically, and no query sees them without the index rows (P4). See docs/internals/formats.md.
+
+`apply` runs each command through `_run` (deduplication), `_run_new` (catalog, mode, locks and claims) and `_execute`
+(expiry, then the operations). `_evaluate` reduces an operation to a Set or a Delete, which `_change_records` stages.
+The first three return None or False at a pause: `_progress` then has the position, and the entry is applied again.
 """
 
 from collections.abc import Sequence
@@ -140,7 +144,6 @@ class RecordStateMachine:
         self._progress = EntryProgress(0, [])
 
     def claims_stored(self, entry: bytes) -> int:
-        """See `UniqueEntries.claims_stored`."""
         return self._unique.claims_stored(entry)
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
@@ -171,7 +174,7 @@ class RecordStateMachine:
             self._parsed.pop(index, None)
             self._progress = EntryProgress(0, [])
         else:
-            state.applied_index, state.applied_term = index - 1, term_before
+            state.applied_index, state.applied_term = index - 1, term_before  # undo `advance`
             if members_before is not None:
                 state.configuration_index, configuration = members_before
                 state.configuration.ParseFromString(configuration)
@@ -199,7 +202,6 @@ class RecordStateMachine:
         return not self.state.history_until_ms or self.history.evict(progress.history_changes, staged)
 
     def parse(self, index: int, entry: LogEntry) -> None:
-        """See `StateMachine`."""
         self._parsed[index] = entry, parse_commands(entry)
 
     def expect(self, step: ParsedCommand) -> None:
@@ -679,7 +681,6 @@ def version_of(row: bytes) -> int:
 
 
 def parse_commands(entry: LogEntry) -> list[ParsedCommand]:
-    """Parse the commands of an entry. Raises UnknownCommand."""
     return [parse_command(encoded) for encoded in entry.commands[:]]
 
 

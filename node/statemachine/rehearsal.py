@@ -216,6 +216,7 @@ class PatchingRehearsal(Rehearsal):
         self._deriver = deriver
         self._full_quotas = full_quotas
         self._value_bytes_max = value_bytes_max
+        # The bytes left for results. Once any limit is reached it is negative, and all further patches are refused.
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._filter_cost = Cost()
@@ -247,7 +248,7 @@ class PatchingRehearsal(Rehearsal):
             try:
                 return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
             except OtherBase:
-                result = yield from self._result(operation, row)
+                result = yield from self._result(operation, row)  # nothing has refused it, so it needs its result
             if result is not None:
                 result = self._within_quotas(operation, row, result)
                 self._additions.append((position, PATCH_RESULT, result))

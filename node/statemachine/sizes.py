@@ -32,7 +32,7 @@ def sizes_of(key_bytes: int, content: bytes) -> tuple[int, int]:
     start = SIZE_BYTES
     entries = 0
     while start + SIZE_BYTES <= end:
-        start += SIZE_BYTES + _read_size(content, start)[0] % DERIVED
+        start += SIZE_BYTES + _read_size(content, start)[0] % DERIVED  # without the flag bit
         entries += 1
     return key_bytes + len(content) - end, end - SIZE_BYTES + entries * (key_bytes - SIZE_BYTES)
 

@@ -1,7 +1,8 @@
 """Decides whether a restored record may keep its version from the backup. A key's version must never go back.
 
 A restore first raises the revision of the partition. No record here has had one of the versions that this skips, so
-restored records may take them. Any other one gets the next revision. See docs/internals/backup.md.
+restored records may take them: `skipped_after` < version <= `skipped_until`. Any other one gets the next revision.
+See docs/internals/backup.md.
 """
 
 from ...api.limits import KIB

@@ -21,7 +21,7 @@ _WITH_ID = re.compile(rf"(.+){SEPARATOR}([1-9][0-9]{{0,18}})", re.DOTALL)
 
 
 def stored_name(entry: CatalogEntry) -> str:
-    return join_stored_name(entry.name, entry.id) if entry.token_id else entry.name
+    return join_stored_name(entry.name, entry.id) if entry.token_id else entry.name  # only a rebuild sets `token_id`
 
 
 def join_stored_name(name: str, rebuilt_id: int) -> str:

@@ -88,7 +88,6 @@ class TopologyStateMachine:
         self._publish = publish
 
     def parse(self, index: int, entry: LogEntry) -> None:
-        """See `StateMachine`."""
         for encoded in entry.commands:
             _parse(encoded)
 
@@ -109,7 +108,6 @@ class TopologyStateMachine:
         return outcomes
 
     def after_write(self) -> None:
-        """See `StateMachine`."""
         self._publish(TopologyWritten())
 
     def _run(self, command: TopologyChange | IndexCommand | BackupCommand, staged: StagedBatch) -> TopologyOutcome:

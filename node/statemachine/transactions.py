@@ -1,7 +1,8 @@
 """Applies the steps of transactions over partitions: prepare, decide, finish and inquire (P16).
 
 A *part* locks its keys and reports what it found. The *home* partition decides, which fixes the *fate* of each part.
-docs/internals/transactions.md has the protocol, and why it is safe.
+A finish then applies or drops the part. If none comes, an inquiry asks the home. Without a decision, the home stores a
+*tombstone*: the outcome ABORTED under the attempt's id, which forbids one. See docs/internals/transactions.md.
 """
 
 from collections.abc import Iterable, Sequence

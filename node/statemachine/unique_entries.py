@@ -1,7 +1,8 @@
 """The entries of a partition's records in unique indexes, and the claims that it stores for all partitions (P16).
 
 A *claim* lists the keys that may hold a value. A record may gain an entry only in a command whose attempt has locked
-its claim; the command then carries a *grant* for it. See docs/internals/transactions.md.
+its claim; the command then carries a *grant* for it. A grant lists the `keys` in this partition that the claim will
+name, or the `holder` in another one that has the value already. See docs/internals/transactions.md.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -103,6 +104,7 @@ class UniqueEntries:
         prepare_lookups(rows, before)
         for stored_key, value in rows.items():
             if (value is None) != (before.get(stored_key) is None):
+                # Behind the name and the value.
                 key_start = stored_key.find(END, stored_key.find(END, PREFIX_BYTES) + len(END)) + len(END)
                 changed = UniqueEntry(entry=stored_key[PREFIX_BYTES:key_start], key=stored_key[key_start:])
                 (lost if value is None else gained).append(changed)

@@ -106,5 +106,4 @@ class CachedEngine:
 
 
 def entry_bytes(key: bytes, value: bytes) -> int:
-    """Approximate memory of a cache entry."""
     return len(key) + len(value) + ENTRY_OVERHEAD_BYTES

@@ -1,8 +1,4 @@
-"""A lock that reserves a directory for one process.
-
-The lock is a flock, which the system releases when the process ends. The lock file contains the process id, for
-messages only.
-"""
+"""A flock that reserves a directory until its process ends. The file has the process id, for messages only."""
 
 import errno
 import os
@@ -21,11 +17,7 @@ class FolderInUse(FolderError):
 
 
 class DirectoryLock:
-    """Creates a directory if it is missing, and locks it for this process until `release`.
-
-    Raises FolderError if the directory can't be created or written, or if another process, named in the message, has
-    locked it.
-    """
+    """Creates a missing directory, and locks it until `release`. Raises FolderError; FolderInUse names the holder."""
 
     def __init__(self, folder: Path, file_name: str) -> None:
         self._folder = folder
@@ -57,7 +49,6 @@ class DirectoryLock:
 
 
 def folder_error(folder: Path, error: OSError) -> FolderError:
-    """Describe a failed system call in `folder`."""
     return FolderError(f"the data directory {folder} can't be used: {_REASONS.get(error.errno or 0, error.strerror)}")
 
 

@@ -35,10 +35,7 @@ class EngineDamaged(EngineFailed):
 
 
 class ViewClosed(Exception):
-    """The view was closed, by its user or by the engine, which closes views that keep too many old versions alive.
-
-    If the engine closed it, start over with a new view.
-    """
+    """The view was closed by its user, or by the engine because it kept too many old versions: then open a new one."""
 
 
 @dataclass(slots=True)
@@ -224,10 +221,7 @@ class Engine(Reader, Protocol):
         """
 
     async def maintain(self) -> bool:
-        """Do one bounded step of background work, such as returning space to the device. Returns whether more is left.
-
-        Changes no row. Calls do not overlap.
-        """
+        """Do one bounded step of background work. Changes no row. Returns whether more is left. Calls never overlap."""
 
     def close(self) -> None:
         """Sync, then release all resources, including the lock on the directory. Further calls have no effect.

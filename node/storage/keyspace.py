@@ -204,7 +204,6 @@ def group_of(stored: bytes) -> int:
 
 
 def belongs_to_group(stored: bytes, group: int) -> bool:
-    """Whether a stored key belongs to the group."""
     return stored[0] != Kind.NODE and group_of(stored) == group
 
 

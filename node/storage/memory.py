@@ -307,7 +307,6 @@ class MemoryEngine:
         self._rows_to_change().put(key, value)
 
     def clone(self, *, before_sync: Callable[[], Awaitable[None]] | None = None) -> "MemoryEngine":
-        """Return an engine with a copy of the current rows."""
         return MemoryEngine(before_sync=before_sync, rows=self._rows.copy())
 
     def _roll_back(self, undo: UndoBatch) -> None:

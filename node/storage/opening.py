@@ -24,10 +24,7 @@ def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
 
 
 def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> Engine:
-    """Open or create the engine `kind` in the directory `path`.
-
-    Raises EngineUnavailable, FolderError (locked or read-only), or EngineFailed (damaged or device full).
-    """
+    """Open or create an engine. Raises EngineUnavailable, FolderError (locked, read-only) or EngineFailed."""
     memory = memory or MemoryBudget()
     cache_bytes = memory.cache_bytes
     if kind == "sqlite":

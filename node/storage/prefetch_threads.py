@@ -50,7 +50,6 @@ class PrefetchThreads:
         self._watchdog: asyncio.TimerHandle | None = None
 
     async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None, bytes_max: float) -> None:
-        """See `Engine.warm`."""
         if not keys:
             return
         loop = asyncio.get_running_loop()
@@ -138,10 +137,7 @@ def release(jobs: Sequence[PrefetchJob]) -> None:
 
 
 def disk_reads_of_thread() -> int | None:
-    """The kernel's count of this thread's disk reads, for `Engine.disk_reads`.
-
-    Only Linux counts by thread, and not in every sandbox or on every file system.
-    """
+    """The kernel's count of this thread's disk reads. None outside Linux, and in some sandboxes and file systems."""
     if _THREAD is None:
         return None
     usage = resource.getrusage(_THREAD)

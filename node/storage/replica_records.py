@@ -1,8 +1,4 @@
-"""The replicas of a node and their status: one record for each group.
-
-The record of a destroyed replica stays as a tombstone, so that its id is never used for a new replica. See
-docs/internals/formats.md.
-"""
+"""One record for each replica of a node. That of a destroyed replica stays, so that its id is never used again."""
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     REPLICA_STATUS_DAMAGED,

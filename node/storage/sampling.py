@@ -39,7 +39,7 @@ def sample_rows(reader: Reader, start: bytes, end: bytes, *, ranges_max: int) ->
 
 
 def halves_after(reader: Reader, whole: WeightedRange, key: bytes) -> list[WeightedRange]:
-    """The rest of a range after one of its keys, in two parts. None if it has no more rows."""
+    """The rest of a range after one of its keys, in two parts. Empty if it has no more rows."""
     start = key + b"\x00"
     last = reader.scan(start, whole.end, limit=1, reverse=True)
     if not last:

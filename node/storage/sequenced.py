@@ -32,7 +32,6 @@ def load_position(engine: EngineView | Engine) -> EnginePosition | None:
 def scan_without_position(
     view: EngineView | Engine, start: bytes, end: bytes, limit: int, reverse: bool, bytes_max: int
 ) -> list[Row]:
-    """A scan that leaves out the row under POSITION_KEY."""
     if not start <= POSITION_KEY < end:
         return view.scan(start, end, limit=limit, reverse=reverse, bytes_max=bytes_max)
     rows = view.scan(start, end, limit=limit + 1, reverse=reverse)
@@ -60,8 +59,6 @@ class FixedProgress:
 
 
 class SequencedView:
-    """A view of a SequencedEngine."""
-
     def __init__(self, view: EngineView) -> None:
         self._view = view
         self.get = view.get

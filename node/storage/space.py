@@ -1,7 +1,4 @@
-"""The disk space that a row takes without compression.
-
-This is the layout of SQLite, which needs more than RocksDB. It is therefore a safe estimate for any engine.
-"""
+"""The disk space that a row takes in SQLite, without compression. RocksDB needs less, so it is safe for both."""
 
 from math import ceil
 

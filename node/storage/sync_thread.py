@@ -48,7 +48,6 @@ class SyncThread:
             self._check_synced(wanted)
 
     def try_sync(self, wait_s: float) -> bool:
-        """See `Engine.try_sync`."""
         self._failure.check()
         wanted = self.written
         if self.synced < wanted:

@@ -135,7 +135,6 @@ def read_slots(slots: tuple[bytes, bytes]) -> StoredPosition:
 
 
 def read_position_file(path: Path) -> StoredPosition:
-    """Read the stored position. Raises PositionLost and OSError."""
     try:
         content = path.read_bytes()
     except FileNotFoundError as error:

@@ -6,7 +6,10 @@ directories reach a step before any of them takes the next one:
     upgrade   the new files are complete in `upgrade.new/` -> LOCKED -> KEEPING -> INSTALLING -> the new identity
     revert    DISCARDING -> RESTORING -> the old identity
 
-So a directory beyond LOCKED proves that no other one has been used since its new files were written.
+KEEPING moves the old files to `format-1/`, and INSTALLING the new ones into their place. DISCARDING deletes the new
+files, and RESTORING moves the old ones back.
+
+A directory beyond LOCKED proves that no other one has been used since its new files were written.
 """
 
 import json

@@ -58,7 +58,7 @@ class OldPartition:
             self.log_time_ms = max(self.log_time_ms, entry.log_time_ms)
             oldest_ms = self.log_time_ms - WINDOW_MS
             expired = sum(count for minute, count in by_minute.items() if minute < oldest_ms // MINUTE_MS)
-            evicted = min(expired, evicted + 2 * len(entry.commands) + 16)
+            evicted = min(expired, evicted + 2 * len(entry.commands) + 16)  # the rate at which format 1 evicts
             for command in map(decode_old_command, entry.commands):
                 minute = command.anchor_ms // MINUTE_MS
                 key = keyspace.dedupe_key(self._group, minute, command.request_id)

@@ -93,7 +93,6 @@ def read_replica(node: OldNode, group: int) -> OldReplica | None:
 
 
 def newest_replica(replicas: Sequence[OldReplica]) -> OldReplica:
-    """The replica with the most recent log."""
     return max(replicas, key=lambda each: (each.term_at(each.last_index) or 0, each.last_index, each.has_rows))
 
 

@@ -133,10 +133,7 @@ def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeDi
 
 
 def verify_new_files(plan: UpgradePlan, folder: UpgradeDirectory) -> None:
-    """Open the new engine as a node would, and compare all its rows with what the plan has read from the old files.
-
-    Raises UpgradeRefused, Damaged, EngineFailed.
-    """
+    """Open the new engine, and compare all its rows with the plan. Raises UpgradeRefused, Damaged, EngineFailed."""
     node_id = folder.identity.node_id
     if plan.topology.node(node_id) is None:
         return

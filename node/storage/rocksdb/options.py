@@ -77,10 +77,7 @@ class RocksdbConfig:
 
 
 def open_database(folder: Path, config: RocksdbConfig, cache: Cache, *, is_suspended: bool) -> Rdict:
-    """Open or create the database in `folder`. Raises the errors of rocksdict, and OSError.
-
-    If `is_suspended`, RocksDB starts no compactions.
-    """
+    """Open or create the database, with compactions off if `is_suspended`. Raises rocksdict's errors, and OSError."""
     options = _options_of(config, cache)
     options.set_disable_auto_compactions(is_suspended)
     # A new WAL file reserves space on the device, by default 35 MB, which a flush on a small device may then lack. With

@@ -103,6 +103,7 @@ class Reclaimer:
         ahead.sort(key=lambda table: table["end_key"])
         # An earlier step rewrites tables beyond its range if a table of a higher level spans them. Once is enough.
         is_old = not ahead or ahead[0]["name"] in current.old_tables
+        # Take the next tables that are all old or all new, as many as one compaction may read.
         count = 1
         while count < min(len(ahead), self._config.compaction_bytes // self._config.table_bytes):
             if (ahead[count]["name"] in current.old_tables) != is_old:

@@ -133,7 +133,7 @@ class CompactionRoom:
         return fits and memtable_bytes >= min(self._config.write_buffer_bytes, free // 4)
 
     def needs_switch(self) -> bool:
-        return self.is_enough() == self.is_suspended
+        return self.is_enough() == self.is_suspended  # suspended despite room, or running without it
 
     def switch(self) -> None:
         """Suspend or resume. RocksDB writes a new OPTIONS file for it."""

@@ -1,4 +1,9 @@
-"""The table files that the RocksDB engine sends and receives. See docs/internals/storage.md, "Table files"."""
+"""The table files that the RocksDB engine sends and receives. See docs/internals/storage.md, "Table files".
+
+To send a range, `ChildExport` takes a checkpoint and gives a child process a `TableOrder`: the checkpoint, the range
+and the size of a table. The child writes the tables in parts. To receive one, `ReceivedFile` appends its parts to a
+file, which RocksDB then ingests. A *merge* is the compaction of ingested tables out of level 0, which paces receiving.
+"""
 
 import asyncio
 import json
@@ -40,6 +45,7 @@ MERGE_WAIT_S_MAX = 4.0
 changed keys would pile up, and the leader could drop the log that follows it."""
 
 Check = Callable[[], None]
+"""Called right before a table is ingested. It raises to prevent that."""
 PARTS_AHEAD_MAX = 16
 
 NICENESS = 10
@@ -193,8 +199,6 @@ class ReceivedFile:
 
 
 class RocksdbTables:
-    """The Tables of the engine in `folder`."""
-
     def __init__(
         self,
         *,
@@ -245,7 +249,7 @@ class RocksdbTables:
     def _link_checkpoint(self, path: Path) -> None:
         """Create a checkpoint. Raises OSError without hard links: RocksDB would copy all tables holding the GIL."""
         self._checkpoints.mkdir(exist_ok=True)
-        os.link(self._live_folder / "IDENTITY", path)
+        os.link(self._live_folder / "IDENTITY", path)  # only tests whether hard links work here
         path.unlink()
         self._create_checkpoint(path)
 
@@ -278,7 +282,7 @@ def try_ingest(database: Rdict, path: Path) -> bool:
     with ErrorTranslator(_ingestion_error), ExpectedStatus("Invalid argument: External file requires flush"):
         database.ingest_external_file([str(path)], options)
         return True
-    return False
+    return False  # ExpectedStatus has suppressed the error: a memtable must be flushed first
 
 
 def _ingestion_error(error: Exception) -> Exception:

@@ -127,6 +127,7 @@ class RocksdbView:
                     return values
             found: list[bytes | None] = [None] * len(keys)
             for position, key in enumerate(keys):
+                # ExpectedStatus suppresses the error with this message, and continues after its block.
                 with ExpectedStatus("key not found"):
                     found[position] = self._snapshot[key]
         return found
@@ -134,23 +135,23 @@ class RocksdbView:
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         cursor, _ = self._open_iterators()
         values = ScannedValues(bytes_max)
-        rest = self._behind_gaps(ranges := [(start, end)])
+        cut = self._behind_gaps(ranges := [(start, end)])
         with self._guard:
             if reverse:
-                keys = self._backward(*rest[0], limit, values)
+                keys = self._backward(*cut[0], limit, values)
             else:
-                keys = _forward(cursor.up_to(end), *rest[0], limit, values)
+                keys = _forward(cursor.up_to(end), *cut[0], limit, values)
             if limit > 0:
-                self._note_gaps(ranges, rest, [keys], reverse)
+                self._note_gaps(ranges, cut, [keys], reverse)
         return list(zip(keys, values.read, strict=True))
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         cursor, _ = self._open_iterators()
-        rest = self._behind_gaps(ranges)
+        cut = self._behind_gaps(ranges)
         with self._guard:
-            found = [self._backward(*each, limit, None) for each in rest] if reverse else cursor.keys_of(rest, limit)
+            found = [self._backward(*each, limit, None) for each in cut] if reverse else cursor.keys_of(cut, limit)
             if limit > 0:
-                self._note_gaps(ranges, rest, found, reverse)
+                self._note_gaps(ranges, cut, found, reverse)
         return found
 
     def close(self) -> None:
@@ -184,7 +185,7 @@ class RocksdbView:
         with ExpectedStatus("Result incomplete"):
             impatient.status()
             return False
-        return True
+        return True  # `status` has raised: the iterator gave up after SKIPPED_MAX tombstones
 
     def _is_current(self) -> bool:
         return self._database.latest_sequence_number() == self._sequence

@@ -77,7 +77,6 @@ class SqliteWriter:
         self.run("COMMIT")
 
     def commit_no_op(self) -> None:
-        """Commit a change without effect."""
         ((version,),) = self.run("PRAGMA user_version")
         self.run(f"PRAGMA user_version={version}")
 

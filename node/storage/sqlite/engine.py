@@ -117,8 +117,7 @@ class SqliteEngine:
         return CompactionSpace()
 
     def compaction_backlog(self) -> float:
-        """Always 0: SQLite has no compactions."""
-        return 0.0
+        return 0.0  # SQLite has no compactions
 
     def reusable_bytes(self) -> int:
         """The free pages of the file, and the second file of a rewrite, which is given up if space becomes short."""

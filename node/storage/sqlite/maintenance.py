@@ -1,7 +1,8 @@
 """The background work of the SQLite engine, in steps: rewriting the file, converting large values, returning space.
 
 A step runs in a thread. A write waits for at most one step. Work that the device has no room for waits.
-See docs/internals/storage.md.
+*Converting* moves the large values of an older file into the table `large` (tables.py). Free pages are returned by
+incremental vacuum, or by a rewrite if the file can't do that or has too many. See docs/internals/storage.md.
 """
 
 import logging

@@ -178,10 +178,7 @@ def _delete_sql(size: int) -> str:
 
 @cache
 def _select_sql(size: int) -> str:
-    """A statement that reads `size` keys, in half the time of separate reads.
-
-    Python decodes the names of columns each time, so they are short.
-    """
+    """Reads `size` keys in half the time of separate reads. Column names are short: Python decodes them each time."""
     return f"SELECT {','.join([f'({GET}) v'] * size)}"
 
 
