@@ -242,7 +242,8 @@ class CheckpointRecords:
         return self._checkpoint_prefix(envelope.address) + name
 
     def _chunk_keys(self, envelope: Envelope) -> list[str]:
-        return [f"{self._folder(envelope.address)}chunks/{envelope.digest}/{n}" for n in range(envelope.chunks)]
+        prefix = self._checkpoint_prefix(envelope.address)
+        return [f"{prefix}chunks/{envelope.digest}/{n}" for n in range(envelope.chunks)]
 
 
 def tag_of(thread: str) -> str:
