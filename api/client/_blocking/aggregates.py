@@ -19,11 +19,11 @@ from .sender import Sender
 def fetch_aggregate(
     sender: Sender, criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
 ) -> Aggregate:
-    """Merges the nodes' pages. A page is merged only once it has arrived, so a retry counts no part twice."""
+    """Merges the *parts* (partial aggregates) of each page once it has arrived, so a retry counts none twice."""
     report = new_report(named, groups_max)
     request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
     for page in all_pages(sender, request, timeout):
-        finished(report.merged.add(page.parts))
+        finished(report.merged.add(page.parts))  # `finished` runs it without the pauses that a node would make
         report.examined += page.examined
     return finished(report.aggregate())
 

@@ -1,7 +1,8 @@
 # Written by `make client` from _async/backups.py: change that module instead.
 """The calls of the gRPC service Backups, available as `client.admin.backups`.
 
-The protocol calls a consistent snapshot an `instant`, and a restore point a `point`.
+The protocol calls a consistent snapshot an `instant`, and a restore point a `point`. An *interval* is the part of a
+journal between two restore points. The *step* of a cluster's mode counts the changes of that mode.
 """
 
 import os

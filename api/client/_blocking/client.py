@@ -177,7 +177,7 @@ class Client:
             endpoints, tls, token = settings.endpoints, tls or settings.tls or False, token or settings.token_source()
         self._sender = Sender(endpoints=endpoints, tls=tls, token=token, timeout=timeout, config=config)
         if asks_environment:
-            REDIRECTS.add(self)
+            REDIRECTS.add(self)  # so that a test can point this client at its own cluster
 
     @classmethod
     def local(

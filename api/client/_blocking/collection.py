@@ -1,5 +1,9 @@
 # Written by `make client` from _async/collection.py: change that module instead.
-"""Records as objects of a model. See docs/guide/models.md."""
+"""Records as objects of a model. See docs/guide/models.md.
+
+A *whole key* includes the collection's prefix. `wanted` is a call's `ModelFilter`. If it `is_plain`, the nodes evaluate
+it alone. Otherwise they select candidates, and the client tests their objects (collection_matches.py).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -581,8 +585,9 @@ class Collection(Generic[Model, Key, KeyInShard]):
         timeout: Duration | None,
     ) -> int | None:
         """Returns the new version, or None if nothing has changed and the record must be loaded."""
-        may_have_forms = not 0 < sender_of(self.client).core.routing.feature_level < VALUES_LEVEL
+        may_have_forms = not 0 < sender_of(self.client).core.routing.feature_level < VALUES_LEVEL  # 0 means unknown
         try:
+            # A plain merge works at lower feature levels than edits, but can't restore the model's stored `forms`.
             if keep_ttl and (parts := patch.for_cluster()) is not None and not (may_have_forms and patch.forms()):
                 merge, sums = parts
                 prepared = Patch(whole_key, merge, add=sums, if_version=if_version)
@@ -963,7 +968,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
         count = 0
-        repeated = set()
+        repeated = set()  # the keys that may be found more than once
         for page in records_of(selected_entries(self.client, index, query)):
             for record in (each for each in page if each.key.startswith(self.prefix) and is_meant(each, each)):
                 if can_move and has_several_entries(index.definition, record.value):
@@ -1036,10 +1041,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def _query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions, tests: ModelFilter
     ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
-        """Translates a lookup into arguments for the client, and returns these with the indexes that it uses.
-
-        It adds to `tests` the conditions that these indexes can't decide.
-        """
+        """Returns the client's arguments for a lookup, and its indexes. Adds to `tests` what these can't decide."""
         index = self._indexes.named(name)
         if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
@@ -1111,6 +1113,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def _fitting(
         self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
     ) -> Record[Model, Key] | None:
+        """Loads a record. Returns None if it fails `wanted`, or if it does not fit and `on_mismatch` is given."""
         try:
             found = self.decoded(record)
             return found if wanted is None or wanted.holds_for(found.value, record) else None

@@ -55,7 +55,7 @@ class CollectionIndexes:
         self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
         self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
         self._known_to_exist: set[ModelIndex] = set()
-        self._trusts_keys = False
+        self._trusts_keys = False  # whether queries may skip `_check_keys`
 
     @property
     def _sender(self) -> Sender:
@@ -68,10 +68,10 @@ class CollectionIndexes:
         return self._indexes[name]
 
     def entries(self, text: bytes) -> list[set[bytes] | None]:
+        """Returns the values of a stored record in each index, with None for an index that refuses it."""
         return [derived_values(index.definition, text) for index in self._indexes.values()]
 
     def ensure(self, *, wait: bool, check_records: bool, timeout: Duration | None) -> list[DeclaredIndex]:
-        """See `Collection.ensure_indexes`."""
         if check_bool("check_records", check_records):
             self._check_keys(timeout)
         listing = index_listing(self._sender, timeout)
@@ -125,7 +125,6 @@ class CollectionIndexes:
         return listing.indexes[name]
 
     def rebuild(self, *, wait: bool, timeout: Duration | None) -> list[DeclaredIndex]:
-        """See `Collection.rebuild_indexes`."""
         check_bool("wait", wait)
         self._check_keys(timeout)
         existing = (index_listing(self._sender, timeout)).indexes
@@ -178,6 +177,7 @@ class CollectionIndexes:
         return selection.served_by(self._undeclared_among(recent.indexes))
 
     def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
         recent = self._sender.recent_indexes
         if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
@@ -206,6 +206,7 @@ class CollectionIndexes:
         if all(any(path in index.fields for index in self._indexes.values()) for path in order.paths):
             return False  # the model's own indexes convert, and most queries need no listing
         self.with_recent(selection, timeout)
+        # The fields that the order converts, without their conversions and leading signs.
         texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
         undeclared = self._undeclared_among(sender_of(self._client).recent_indexes.indexes)
         return any(str(field) in texts for index in undeclared for field in definition_of(index).fields)

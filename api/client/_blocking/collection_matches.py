@@ -121,17 +121,14 @@ def walk_records(
     timeout: Duration | None,
     consistency: Consistency = "linearizable",
 ) -> Iterator[list[Record]]:
-    """Yields pages of records from a walk. The records may have changed since they matched.
-
-    A cluster below feature level 4 has no such walk, and then the pages are those of `otherwise`.
-    """
+    """Yields pages from a walk, or from `otherwise` below feature level 4. A record may no longer match."""
     request.walk = True
     request.page_token = b""
     while (page := sender_of(client).bulk_read(request, timeout)).HasField("walked"):
         keys = page.walked.keys
         for start in range(0, len(keys), RECORDS_PER_READ_MAX):
-            some = keys[start : start + RECORDS_PER_READ_MAX]
-            found = client.get_many(some, consistency=consistency, timeout=timeout)
+            page_keys = keys[start : start + RECORDS_PER_READ_MAX]
+            found = client.get_many(page_keys, consistency=consistency, timeout=timeout)
             yield [each for each in found if each is not None]
         if not page.next_page_token:
             return
@@ -141,10 +138,10 @@ def walk_records(
 
 
 def check_readings(wanted: ModelFilter, candidates: Callable[[], Results[Any]]) -> None:
-    """Raises ModelMismatch before the first change, if the two readings of an operand select different candidates."""
+    """Raises ModelMismatch before any change, if a candidate's match depends on how an ambiguous operand is read."""
     if wanted.unclear:
         for each in candidates():
-            wanted.matches(record_of(each))
+            wanted.matches(record_of(each))  # called only for its error
 
 
 def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Counts | None:
@@ -162,12 +159,12 @@ def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Cou
     at_most = count(candidates)
     at_least: Counts = Counter()
     for attempt in range(COUNT_ROUNDS_MAX):
-        at_least |= count(certain)
+        at_least |= count(certain)  # keeps the higher count of each value
         if at_least >= at_most:
             return at_most
         if not attempt and (count(doubtful)).total():
             break
-        at_most &= count(candidates)
+        at_most &= count(candidates)  # keeps the lower one
         if at_least >= at_most:
             return at_most
     return None
@@ -208,7 +205,7 @@ def aggregate_in_nodes(
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
-    doubtful = None
+    doubtful = None  # the filter for records in doubt, while it is up to the client to count them
     if doubts:
         if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
@@ -264,9 +261,9 @@ def selected_entries(
         while (response := _walked_page(client, request, timeout)) is not None:
             entries = response.walked
             for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
-                some = slice(start, start + RECORDS_PER_READ_MAX)
-                found = client.get_many(entries.keys[some], timeout=timeout)
-                yield [(value, it) for value, it in zip(entries.values[some], found, strict=True) if it is not None]
+                span = slice(start, start + RECORDS_PER_READ_MAX)
+                found = client.get_many(entries.keys[span], timeout=timeout)
+                yield [(value, it) for value, it in zip(entries.values[span], found, strict=True) if it is not None]
             if not response.next_page_token:
                 return
             request.page_token = response.next_page_token
@@ -309,10 +306,7 @@ def count_values(
 
 
 class Deletion:
-    """Deletes records whose objects the client must test, each on condition of the version that was tested.
-
-    `is_meant` receives a record as it was found and as it is now, and returns whether to delete it.
-    """
+    """Deletes each record for which `is_meant(as it was found, as it is now)`, on condition of that version."""
 
     def __init__(
         self, *, client: "Client", is_meant: Callable[[Record, Record], bool], timeout: Duration | None
@@ -326,7 +320,7 @@ class Deletion:
         self._has_left_some = False
 
     def run(self, find: Reading, sweep: Reading | None = None, *, can_move: bool = False) -> int:
-        """Deletes what `find` returns, and returns the count. For an index, `sweep` must include what `find` missed."""
+        """Deletes and counts what `find` returns. `sweep` is a second read, which includes what `find` has missed."""
         try:
             self._delete_all(find)
             if sweep is not None and (can_move or self._has_met_writes):
@@ -355,6 +349,7 @@ class Deletion:
                 break
             self._delete_all(find)
             left = self._versions_in(sweep)
+            # Only a suspect whose version has changed again can have evaded this pass.
             suspects = {key: version for key, version in left.items() if suspects.get(key, version) != version}
         self._has_left_some = bool(suspects)
 

@@ -127,6 +127,7 @@ class ModelSource(QuerySource):
         self.set_selects_all(filter in (None, {}, "{}"))
 
     def _new_send(self) -> Send:
+        """Wraps the stored source's `send` in `PlannedPages`, which may rewrite the filter and the order."""
         timeout = self._options.get("timeout")
         pages = PlannedPages(indexes=self._indexes, selection=self._selection, timeout=timeout)
         return partial(pages.fetch, self._stored.send)
@@ -227,7 +228,7 @@ class ModelSource(QuerySource):
         self, store: Callable[..., Record], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
     ) -> Record | None:
         """Writes the first match. After a conflict, workers take turns for it until one has not had to wait."""
-        key = self._selection.prefix or b"/"
+        key = self._selection.prefix or b"/"  # the workers of a collection queue on this key
         pauses = conflict_pauses()
         while True:
             if ticket.has_rivals([key]) and not ticket.addresses:
@@ -291,17 +292,14 @@ class ModelSource(QuerySource):
 
 
 class PlannedPages:
-    """Sends all requests of one query with the filter and the order that the nodes accepted for the first.
-
-    It changes only copies of a request, because the client's page tokens belong to the original.
-    """
+    """Sends all requests of one query with the filter and the order that the nodes accepted for the first."""
 
     def __init__(self, *, indexes: CollectionIndexes, selection: PlannedSelection, timeout: Duration | None) -> None:
         self._indexes = indexes
         self._selection = selection
         self._timeout = timeout
-        self._filter: str | None = None
-        self._is_unconverted = False
+        self._filter: str | None = None  # the accepted filter
+        self._is_unconverted = False  # whether the accepted order is the fallback of `_in_order`
 
     def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         selection = self._selection
@@ -313,7 +311,7 @@ class PlannedPages:
             return accept(page, *merged)
 
         def with_filter(text: str) -> Any:
-            sent = copy_message(request)
+            sent = copy_message(request)  # the client's page tokens belong to the original
             sent.criteria.filter = text
             if sent.order_by:
                 sent.sort_fields[:] = selection.order.sort_fields
@@ -403,10 +401,10 @@ class PlannedCalls:
         first = results._next_page() or []
         if results.next_page_token is None or (self._indexes.with_present(chosen, self._timeout)).has_one_entry:
             yield first
-            rest = pages_of(results)
+            pages = pages_of(results)
         else:
-            rest = pages_of(self._client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=self._timeout))
-        for page in rest:
+            pages = pages_of(self._client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=self._timeout))
+        for page in pages:
             yield page
 
     def count(self, selection: PlannedSelection) -> int:
@@ -457,7 +455,7 @@ def run_planned(
     causes a warning. A call that writes must warn first, so it passes a `probe`: a read that fails if no index serves.
     """
     indexes.before_query(timeout, writes=probe is not None)
-    is_widened = selection.filter.is_widened
+    is_widened = selection.filter.is_widened  # whether the filter also allows for other stored forms
     chosen = indexes.with_recent(selection, timeout) if is_widened else selection
     refusals: dict[str | None, InvalidRequest] = {}
     earlier: list[PlannedSelection] = []

@@ -2,6 +2,8 @@
 """Decides when the client looks for a likely mistake, and issues the warning.
 
 The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/reference/query-language.md#warnings.
+Most checks look at a *sample* of the stored records in the call's *scope*, such as its prefix. That costs requests, so
+they usually run only once per client for each *subject*, such as a field.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -146,7 +148,7 @@ class Diagnostics:
         self._check_dotted_names(self._new_dotted_names(call_rules.merged_names(patch)))
 
     def _check_dotted_names(self, dotted: Sequence[Path]) -> None:
-        """Warns of a dotted name that was meant as a path. That does lasting harm, so it is checked by default."""
+        """Warns of a dotted name that was meant as a path. That stores wrong data, so it is checked by default."""
         if dotted and not self.has_model:
             self._warn((self._sampler.records(self.scope, self._filter)).dotted_mistakes(dotted))
 
@@ -189,6 +191,7 @@ class Diagnostics:
         if not matches or not self.is_enabled:
             return
         self.after_result(matches)
+        # A cheap test whether the first result lacks a requested field: its name is not in the JSON.
         if any(names_of(each)[-1].encode() + b'"' not in matches[0].record.value for each in request.fields):
             self._check_names(request.fields)
         for field in map(call_rules.sort_field, request.order_by):

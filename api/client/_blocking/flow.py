@@ -40,6 +40,7 @@ def _run_in_group(
     shape: "CoalescingState",
     lookup: "CoalescedLookup",
 ) -> Result:
+    """Joins the group that is collecting lookups of this shape, or else opens one and sends its request."""
     signal, began_at = BlockingSignal(), traffic.now()
     lookup.wake = signal.set
     if shape.try_add(lookup, call.timeout_s):
@@ -72,7 +73,7 @@ def _result_after_group(
 ) -> Result:
     if lookup.refusal is not None:
         raise lookup.refusal
-    if lookup.answer is None:
+    if lookup.answer is None:  # the group has failed, is late, or had no answer for it, so it asks alone
         try:
             return _run_in_window(traffic, call, run)
         except TRANSIENT_ERRORS:
@@ -102,7 +103,7 @@ def _wait_for_place(traffic: ClientWindows, window: Window, place: Place, failur
     place.wake = signal.set
     window.queue(place, now, failures)
     # Those near the front notice a stall. Thousands that woke as often would be a load of their own.
-    check_s = INTERVAL_S * max(1.0, log2(1 + len(window.waiting) / window.limit))
+    check_s = INTERVAL_S * max(1.0, log2(1 + len(window.waiting) / window.limit))  # slower for a longer queue
     while place.began_at is None and not place.is_refused:
         until = queued_at + window.patience_s(place, now)
         if until - now < ATTEMPT_S_MIN:

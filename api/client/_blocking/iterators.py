@@ -22,7 +22,7 @@ class Results(Iterator[Item]):
     def __init__(self, pages: Pages, fetch: Callable[[], list[Any] | None]) -> None:
         self._pages = pages
         self._fetch = fetch
-        self._fetched: deque[Any] = deque()
+        self._fetched: deque[Any] = deque()  # the rest of the last page, not yet converted
         self._convert: Callable[[Any], Item] | None = None
         self._has_results = False
         self._ahead: list[Item] = []
@@ -97,7 +97,6 @@ class Results(Iterator[Item]):
         return self
 
     def _before_each_page(self, check: Callable[[], None]) -> None:
-        """Makes the iterator call `check` before it fetches a page."""
         fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
@@ -107,7 +106,6 @@ class Results(Iterator[Item]):
         self._fetch = checked_page
 
     def _after_each_page(self, check: Callable[[list[Any]], None]) -> None:
-        """Makes the iterator call `check` with each page that it has fetched."""
         fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
@@ -118,8 +116,6 @@ class Results(Iterator[Item]):
         self._fetch = checked_page
 
     def _after_empty_page(self, check: Callable[[], None]) -> None:
-        """Makes the iterator call `check` after each page without results."""
-
         def check_if_empty(page: list[Any]) -> None:
             if not page:
                 check()
@@ -144,12 +140,12 @@ class Results(Iterator[Item]):
                 self._end()
                 return None
             self._fetched.extend(page)
-        rest = list(self._fetched)
+        results = list(self._fetched)
         if self._convert is not None:
-            rest = [each for each in map(self._convert, rest) if each is not None]
+            results = [each for each in map(self._convert, results) if each is not None]
         self._fetched.clear()
-        self._has_results |= bool(rest)
-        return rest
+        self._has_results |= bool(results)
+        return results
 
     def _end(self) -> None:
         if self._diagnostics is not None and not self._has_results:

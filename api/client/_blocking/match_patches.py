@@ -1,7 +1,8 @@
 # Written by `make client` from _async/match_patches.py: change that module instead.
-"""Runs the pages of `patch_matches`, and patches the records that only a model can.
+"""Runs the pages of `patch_matches`. See docs/internals/query-execution.md.
 
-See docs/internals/query-execution.md.
+The nodes patch what they can, and return the other keys of a page as *left*. For a collection, the client then reads,
+patches and writes those records in *rounds*, until no other write intervenes.
 """
 
 from collections.abc import Callable, Sequence
@@ -37,9 +38,7 @@ Refusals = list[tuple[bytes, Exception]]
 
 
 class MatchPatches:
-    """One call of `patch_matches`. A collection passes `by_model`, which returns a record's new value, or None if
-    the record does not match.
-    """
+    """One call of `patch_matches`. A collection's `by_model` returns a record's new value, or None for no match."""
 
     def __init__(
         self,
@@ -157,7 +156,7 @@ class MatchPatches:
         """Whether a record that gets no write, or refuses it, has been patched when the page was tried before."""
         if self._options.get("resume_token") is None:
             return False
-        for round_ in count(first_round):
+        for round_ in count(first_round):  # until a round has patched it, or was never sent
             if (is_applied := self._earlier_result(write_id(page_id, left.key, round_), left)) is not False:
                 break
         return bool(is_applied)

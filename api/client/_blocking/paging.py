@@ -88,7 +88,7 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
 
 def warn_of_moving_records(sender: Sender) -> None:
     """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
-    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:
+    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
         warn_application(MOVING_RECORDS)
 
 
@@ -127,10 +127,7 @@ def names_with_entries(sender: Sender) -> list[str]:
 
 
 def index_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes without calling `list_indexes`, which a subclass written for 0.2.0 may have overridden.
-
-    With a `name`, other indexes may be left out.
-    """
+    """Lists the indexes, or at least `name`. It avoids `list_indexes`, which a subclass for 0.2.0 may override."""
     request = ListDefinitionsRequest(name=name, reads_filters=True)
     return listing_of(sender.bulk_read(request, timeout))
 

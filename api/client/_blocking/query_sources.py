@@ -53,6 +53,7 @@ class QuerySource(ABC):
     """The request without a position. The `pages` have their own copy, which they advance."""
     page_token: str | None
     send: Send
+    """The way to the nodes. A collection's source wraps that of a stored source, to rewrite the requests."""
     convert: Callable[[Match[Record]], Any]
     """Returns the result for a match, or None to leave it out."""
     diagnostics: Diagnostics
@@ -60,7 +61,7 @@ class QuerySource(ABC):
     """Whether the application has passed a filter, even an empty one."""
     allows_scan: bool
     """Whether the application has passed `allow_scan`."""
-    selects_all = False
+    selects_all = False  # whether the filter is empty
 
     def set_selects_all(self, selects_all: bool) -> None:
         """Lets a read of all records scan without `allow_scan`, because no index could narrow it."""
@@ -198,6 +199,7 @@ class StoredSource(QuerySource):
         self.pages = pages
         self.request = copy_message(pages.request)
         self.page_token = page_token
+        # The sender is looked up for each request, because a test may redirect the client.
         self.send = lambda sent, accept: (sender := sender_of(client)).run(sender.core.query(sent, timeout_s, accept))
         self.convert = lambda match: match.record
         self.diagnostics = diagnostics

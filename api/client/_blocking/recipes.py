@@ -74,7 +74,7 @@ class Lock:
         """The fencing token of the last acquisition. It is above those of all earlier holders."""
         self._client = client
         self._ttl_s = to_ttl_ms(ttl) / 1000
-        self._value = b""
+        self._value = b""  # the lock's record: a random ID, a space, and the holder's name
         self._held_until = -inf
         self._renewals: BlockingRepeater | None = None
         self._renewal_error: Exception | None = None
@@ -193,6 +193,7 @@ class Lock:
         return self._until_renewal_s()
 
     def _until_renewal_s(self) -> float:
+        """The time until a renewal is due, which is TTL / RENEWALS_PER_TTL after the last one was sent."""
         return max(0.0, self._held_until - (SAFE_SHARE - 1 / RENEWALS_PER_TTL) * self._ttl_s - now_s())
 
     def _remove(self, value: bytes, timeout_s: float | None) -> bool:
@@ -292,7 +293,7 @@ class Waiter:
         left_s = (queue and queue.ttl_s) or QUEUE_TTL_S
         is_first = [self._ticket] in (before[:1], tickets[:1])
         if tickets == before and not (is_first and left_s < QUEUE_TTL_S - QUEUE_RENEWAL_S / 2):
-            return
+            return  # nothing has changed, and no renewal is due
         if queue is None:
             self._client.set(self._key, value, ttl=QUEUE_TTL_S, if_absent=True, timeout=timeout_s)
         elif tickets:

@@ -58,14 +58,14 @@ class Sender:
             config=self.core.config, routing=self.core.routing, tls=ClientTls.load(tls), tokens=tokens
         )
         self.lease: DirectoryLease | None = None
-        self.on_call: Callable[[Sequence[str]], None] | None = None
+        self.on_call: Callable[[Sequence[str]], None] | None = None  # a hook for pytest
         self.check_history = CheckHistory()
         self._is_closed = False
         self._is_suspended = False
-        self._target: RedirectTarget | None = None
-        self._original: Sender | None = None
+        self._target: RedirectTarget | None = None  # the test cluster, in a sender from `redirected`
+        self._original: Sender | None = None  # the sender that this one replaces meanwhile
         self._tracer = find_tracer()
-        self._turn_queue: dict[Turn, None] = {}
+        self._turn_queue: dict[Turn, None] = {}  # an ordered set; see turns.py
 
     def __reduce__(self) -> NoReturn:
         advice = "pass its endpoints or directory instead, and create a client in each process"
@@ -144,7 +144,7 @@ class Sender:
             batch = LongBatch(
                 whole=whole, given_id=request_id, reported=limits_to_cut_by(self.core.routing, request_id)
             )
-            for markers in batch.markers(self.core.routing):
+            for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
                 batch.check(markers, self.connections.run_all(markers.calls, self.outcome_of))
             for chunk in batch.chunks():
                 batch.record(chunk, self.connections.run_all(chunk.calls, self.outcome_of))
@@ -160,13 +160,14 @@ class Sender:
             return error
 
     def run(self, call: Call[Result]) -> Result:
+        """Drives a call's state machine: carries out each effect and hands it the event, until the call ends."""
         if self._tracer is not None and self._tracer.needs_span(call):
             with self._tracer.span_of(call) as traced:
                 return self.run(traced)
         if self._is_suspended or self.on_call is not None:
             self._check_call_under_pytest()
         connections = self.connections
-        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
+        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # an admitted call has no lane any more
             return run_in_flow(connections.traffic, call, self.run)
         if self.lease is not None and self.lease.needs_renewal():
             connections.check_usable()

@@ -34,7 +34,7 @@ class TransactionSelection:
     """A query in the terms of the nodes, as a view or a collection has put it.
 
     `converter` makes the function that converts the records of one answer. Those that fail `may_match` are left out.
-    `through` gets the function that sends, and its arguments.
+    A collection's `through(send, request, accept)` wraps each request, to rewrite its filter and order.
     """
 
     request: QueryRequest
@@ -121,6 +121,7 @@ class TransactionQuery(Iterator[Item]):
                 break
             asked = CANDIDATES_FACTOR * request.limit
         del records[len(records) if limit is None else limit :]
+        # Version 0 marks the transaction's own writes, which are no reads and are taken from its buffer.
         self._reads.add_query(criteria, page, [each for each in records if each.version])
         return [each if each.version else self._reads.record_after(each.key, writes) or each for each in records]
 

@@ -1,6 +1,8 @@
 # Written by `make client` from _async/transactions.py: change that module instead.
 """Transactions that are functions: they read, decide and write, and run again after a conflict.
 
+Each *run* of the function collects its reads and writes in a `ReadSet`. `commit` and the `validate` functions return
+None on success. Any dict means a conflict: it is the snapshot from which the next run reads, and {} if there is none.
 See docs/guide/transactions.md.
 """
 
@@ -279,7 +281,7 @@ def run_transaction(
     function: Callable[[TransactionScope[Decoded, Key]], Result],
     timeout: Duration | None,
 ) -> Result:
-    """See `Client.transaction`."""
+    """Runs `function` until a run commits or time is up. It waits for a *turn* on contended keys (turns.py)."""
     if not callable(function):
         raise wrong_type("function", "a function of the transaction", function)
     client = space.client
@@ -287,12 +289,12 @@ def run_transaction(
     timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
     deadline = now_s() + timeout_s
     awake_deadline = deadline - suspended_s()  # a laptop's sleep is no time spent on conflicts
-    newer: Records | None = None
+    snapshot: Records | None = None  # for the next run
     self_conflicts = SelfConflicts()
     turn = sender_of(client).transaction_turns.new(deadline, timeout_s)
     try:
         for runs in count(1):
-            reads, started_at = ReadSet(newer or {}, routing), now_s()
+            reads, started_at = ReadSet(snapshot or {}, routing), now_s()
             run = FunctionRun(reads, routing, current_run())
             has_waited = False
             try:
@@ -301,27 +303,28 @@ def run_transaction(
                     check_has_run(result)
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
-            except Exception:
-                if (newer := validate(client, reads, timeout)) is None:
+            except Exception:  # it counts only if the function has read a consistent state
+                if (snapshot := validate(client, reads, timeout)) is None:
                     raise
             else:
                 has_waited = turn.wait_before_commit(reads, runs)
-                if (newer := {} if has_waited else commit(client, reads, timeout)) is None:
+                # After a wait for rivals the reads are outdated, so the run is repeated without trying to commit.
+                if (snapshot := {} if has_waited else commit(client, reads, timeout)) is None:
                     return result
             finally:
                 run.has_ended = True
-            run.check_can_rerun(self_conflicts)
+            run.check_can_rerun(self_conflicts)  # raises if the function conflicts with its own write outside `txn`
             deadline = awake_deadline + suspended_s()
             if (now := now_s()) >= deadline:
                 break
-            has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn
+            has_snapshot = runs == 1 and bool(snapshot)  # a function that only reads then ends without a turn
             may_run = has_waited or has_snapshot or turn.wait_after_conflict(reads)
-            if not may_run and runs > 1:
+            if not may_run and runs > 1:  # without a turn, it backs off
                 time.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
     finally:
         turn.close()
-    read = reads.describe()
-    keys = ", ".join(read[:KEYS_SHOWN_MAX]) + ", …" * (len(read) > KEYS_SHOWN_MAX)
+    descriptions = reads.describe()
+    keys = ", ".join(descriptions[:KEYS_SHOWN_MAX]) + ", …" * (len(descriptions) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
         f"the transaction did not commit: in each of its {runs} runs within {timeout_s:g} s, "
@@ -346,7 +349,7 @@ def check_has_run(result: object) -> None:
 
 
 def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Commits a run. Returns None on success, and otherwise a snapshot for the next run, which may be empty."""
+    """Commits a run, or only validates it if it has no writes. Returns None on success."""
     if not reads.writes:
         return validate(client, reads, timeout)
     for check in reads.before_commit:
@@ -358,6 +361,7 @@ def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Record
 
 
 def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
+    """Like `validate_reads`, but repeats a run that hit the size limit of a feature level raised since."""
     if reads.needs_higher_level:  # a client that refuses before it sends anything would never learn of an upgrade
         topology = sender_of(client).bulk_read(TopologyRequest(), timeout)
         if topology.feature_level >= LARGE_TRANSACTIONS_LEVEL:
@@ -366,8 +370,6 @@ def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Reco
 
 
 class Reader(Protocol):
-    """The methods of the client that validation uses."""
-
     def get_many(
         self, keys: Iterable[bytes], *, atomic: bool = False, timeout: Duration | None = None
     ) -> list[Record | None]: ...
@@ -376,10 +378,9 @@ class Reader(Protocol):
 
 
 def validate_reads(client: Reader, reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Checks that a function has read a consistent snapshot, usually without a log entry. Returns None if it has.
+    """Returns None if the run has read a consistent snapshot. That usually needs no log entry.
 
-    Otherwise it returns a snapshot for the next run, which may be empty. See "Read-only transactions" in
-    docs/internals/transactions.md.
+    See "Read-only transactions" in docs/internals/transactions.md.
     """
     if reads.is_consistent:
         return None
@@ -392,6 +393,7 @@ def validate_reads(client: Reader, reads: ReadSet, timeout: Duration | None) -> 
             return {}
         if (snapshot := read_snapshot(client, reads, timeout)) is not None:
             return None if reads.agrees_with(snapshot) else snapshot
+        # The records are too large for an atomic read, so only the other check is left.
         return None if not is_checked_first and are_consistent(client, reads, timeout) else {}
     except InDoubt as error:
         raise without_doubt(error) from error

@@ -52,7 +52,7 @@ class Turn:
         # Only the leaders know whether a write is in the ranges of a filter, so such runs first try to commit.
         if run == 1 and self._wait_in_client(changed - reads.filter_keys):
             return True
-        if self._ticket.addresses or not self._ticket.has_rivals(changed):
+        if self._ticket.addresses or not self._ticket.has_rivals(changed):  # it is queued already, or has no rival
             return False
         return bool(self._run(self._ticket.take(reads.depended_on, sorted(reads.changed), self._ticket_deadline)))
 
@@ -71,7 +71,6 @@ class Turn:
         return False
 
     def close(self) -> None:
-        """Lets the next transactions run."""
         try:
             # A client that was closed meanwhile can't send, and its ticket expires. The error would hide a commit.
             with suppress(ValueError, RuntimeError):

@@ -535,6 +535,7 @@ class View(Generic[Decoded]):
             counted = value_counts(self._counted_pages(first, request, options))
             lookup_diagnostics(self.client, name, value, self.prefix, **options).after_result(counted)
             return counted
+        # The client counts instead, by the field after those that have a selected value.
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
         counts: dict[bytes, ValueCount] = {}

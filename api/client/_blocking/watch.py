@@ -1,5 +1,9 @@
 # Written by `make client` from _async/watch.py: change that module instead.
-"""The iterator of a watch. See docs/guide/watches.md."""
+"""The iterator of a watch. See docs/guide/watches.md.
+
+With `with_present`, it first reports the *present* (existing) records, and then skips the changes that these already
+include. On a standby, that takes a *look-ahead* at the changes; see _core/present_records.py.
+"""
 
 import time
 from collections import deque
@@ -50,7 +54,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
         self._check_readable = check_readable
         self._run_stream = run_stream
         self._timeout_s = timeout_s
-        self._outlasts_failures = outlasts_failures
+        self._outlasts_failures = outlasts_failures  # whether iteration waits out transient errors
         self._convert: Callable[[Change], Change[Any, Any] | None] = lambda change: change
         self._present: PresentRecords | None = None
         self._read_present: Callable[[], PresentPage] | None = None
@@ -77,7 +81,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
         """Returns when the watch has a position. The client calls it."""
         try:
             if not self._state.token:
-                self._wait(-inf, self._timeout_s)
+                self._wait(-inf, self._timeout_s)  # only for the first answer, not for changes
         finally:
             self._state.is_closed = not self._state.token
         return self
@@ -178,7 +182,7 @@ class Watch(Iterator[Change[Value, Key]], Generic[Value, Key]):
                 return change
 
     def _wait(self, deadline: float, timeout_s: float) -> None:
-        """See `WatchMultiplexer.wait_s`."""
+        """Waits for changes until `deadline`, and starts the stream if needed. Raises after `timeout_s` unanswered."""
         watches = self._connections.watches
         while not self._state.is_closed:
             self._connections.check_usable()

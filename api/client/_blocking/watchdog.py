@@ -28,8 +28,6 @@ LEADER_RECHECK_S = 0.2
 
 
 class ProbeHost(Protocol):
-    """The I/O of a watchdog."""
-
     def run_later(self, seconds: float, step: Callable[[], None], /) -> bool:
         """Runs the step in the background. Returns False if that is impossible."""
 
@@ -52,13 +50,10 @@ class NodeWatch:
 
 
 class Watchdog:
-    """Abandons attempts whose node is silent, or is cut off from a leader that other nodes reach.
-
-    `host` is a weak reference, because a cycle would keep the connections of a dropped client open.
-    """
+    """Abandons attempts whose node is silent, or is cut off from a leader that other nodes reach."""
 
     def __init__(self, *, host: Callable[[], ProbeHost | None], routing: Routing, now: Callable[[], float]) -> None:
-        self._host = host
+        self._host = host  # a weak reference, because a cycle would keep the connections of a dropped client open
         self._routing = routing
         self._now = now
         self._attempts: dict[Callable[[], object], tuple[SendRequest, float]] = {}
@@ -75,7 +70,6 @@ class Watchdog:
         return self._attempts.pop(abandon, None) is not None
 
     def record_answer(self, address: str) -> None:
-        """Records that the node has answered over gRPC."""
         if (node := self._nodes.get(address)) is not None:
             node.heard_at = self._now()
             node.pinged_at = inf
@@ -86,7 +80,7 @@ class Watchdog:
             return False
         node = self._node(send.address)
         if now >= node.next_leader_check_at and (host := self._host()) is not None:
-            node.next_leader_check_at = now + 3 * TOPOLOGY_TIMEOUT_S
+            node.next_leader_check_at = now + 3 * TOPOLOGY_TIMEOUT_S  # a check makes up to three requests
             host.start_probe(partial(self._check_leaders, host, send, node))
         return node.cut_off_at >= began_at
 
