@@ -16,7 +16,7 @@ from ...ring.hashing import partition_of
 from .contents import ArchivedRecord, BackupInventory, chunk_name, decode_chunk
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged
-from .pins import ChainPin, check_not_pruned
+from .pins import Pin, check_not_pruned
 from .workers import BackupEvents
 
 KEY_OF = attrgetter("key")
@@ -44,7 +44,7 @@ class BackupChain:
     point_name = ""
     """The restore point up to which changes are added; empty for none."""
 
-    _pin: ChainPin | None = None
+    _pin: Pin | None = None
 
     def __init__(self, destination: BackupDestination, backup: BackupFiles) -> None:
         """Raises BackupError."""
@@ -61,7 +61,7 @@ class BackupChain:
     def pin(self) -> str:
         """Keep `prune` away while this object lives. Returns why that has failed, or "". Raises BackupError."""
         if self._pin is None:
-            self._pin = ChainPin([each.files for each in self.links], secrets.token_hex(8))
+            self._pin = Pin([each.files for each in self.links], secrets.token_hex(8))
             weakref.finalize(self, self._pin.release)  # a plan has a chain, and no method that would end it
         self._pin.keep()
         check_not_pruned([each.files for each in self.links], "nothing was changed")

@@ -16,7 +16,7 @@ PIN_LEASE_S = 86_400.0
 RENEWAL_S = 600.0
 
 
-class ChainPin:
+class Pin:
     """The pins of one `owner` on a chain of backups. `failure` says why they could not be written, or is empty."""
 
     def __init__(self, backups: Sequence[BackupFiles], owner: str) -> None:

@@ -34,7 +34,7 @@ from .restore_options import RestoreOptions, check_options
 from .restored_access import missing_access
 from .retrier import Retrier
 from .saved_positions import count_records, has_records
-from .selection import RestoreSelection, missing_among
+from .selection import Selection, missing_among
 from .workers import BackupEvents
 
 CLOCK_SKEW_MS_MAX = 60_000
@@ -67,7 +67,7 @@ class RestorePlan:
     access: list[AccessOperation]
     position: RestorePosition
     is_resumed: bool
-    selection: RestoreSelection
+    selection: Selection
     survey: Survey
     unfit_indexes: frozenset[str]
     """The indexes that would refuse a record of the backup, so that they are built after the records."""
@@ -131,7 +131,7 @@ class RestorePlanner:
         access: list[AccessOperation] = []
         if position.with_users and not self._target:
             access = call(missing_access, client, chain.inventory.access, caller)
-        selection = RestoreSelection(
+        selection = Selection(
             inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
         # A failed index refuses no records.
@@ -311,7 +311,7 @@ class RestorePlanner:
     def _survey(
         self,
         chain: BackupChain,
-        selection: RestoreSelection,
+        selection: Selection,
         position: RestorePosition,
         index_check: IndexCheck,
         contested: Sequence[str],
@@ -360,7 +360,7 @@ class RestorePlanner:
             else:
                 raise RestoreRefused(f"{problem}. Change that record, or restore the others with --only-missing")
 
-    def _warn_of_copies(self, selection: RestoreSelection, batch: Sequence[ArchivedRecord]) -> None:
+    def _warn_of_copies(self, selection: Selection, batch: Sequence[ArchivedRecord]) -> None:
         for record in batch:
             copy = selection.target_key(record.key)
             if hash_tag_of(copy) != hash_tag_of(record.key):
@@ -370,9 +370,7 @@ class RestorePlanner:
                 example = f"{name!r} becomes {selection.entry_prefix + name!r}"
                 self._warn_once("entries", f"the copies have their explicit entries under other names: {example}")
 
-    def _warn_of_plan(
-        self, selection: RestoreSelection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]
-    ) -> None:
+    def _warn_of_plan(self, selection: Selection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]) -> None:
         note = self._events.note
         for name, reason in unfit.items():
             note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")

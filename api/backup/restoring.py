@@ -26,7 +26,7 @@ from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
 from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
 from .index_creation import create_archived_index
-from .pins import ChainPin, check_not_pruned
+from .pins import Pin, check_not_pruned
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
 from .restored_quotas import change_quota, own_quotas_text, plan_quotas, present_quotas
@@ -81,7 +81,7 @@ class BackupRestorer:
         # Every attempt has the same owner, so that the last one releases the pins of all.
         cluster_id = self._retrier.call(client.admin.topology).cluster_id
         owner = sha256(cluster_id.encode() + self._record.key).hexdigest()[:16]
-        self._pin = ChainPin([each.files for each in plan.chain.links], owner)
+        self._pin = Pin([each.files for each in plan.chain.links], owner)
         self._save_at = 0.0
         self._began_s = time.time()  # TTLs also run while this machine sleeps
 

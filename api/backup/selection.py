@@ -26,7 +26,7 @@ COPY_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreSelection:
+class Selection:
     """Selects and converts records for both the check and the writes of a restore, so that they see the same."""
 
     inventory: BackupInventory

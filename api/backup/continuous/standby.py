@@ -41,7 +41,7 @@ from ..errors import BackupDamaged, BackupError, RestoreRefused
 from ..restore_options import RestoreOptions
 from ..restored_quotas import change_quota, plan_quotas, present_quotas
 from ..retrier import Retrier
-from ..selection import RestoreSelection, in_batches, size_of
+from ..selection import Selection, in_batches, size_of
 from ..snapshots import LeasedSnapshot, begin_snapshot, records_in_page
 from ..workers import BackupEvents, SegmentWorkers
 from .changes import changes_since
@@ -216,8 +216,8 @@ class Standby:
         self.position = self.position.applied(whole, problems)
         self.save()
 
-    def _selection(self, point: BackupPoint) -> RestoreSelection:
-        return RestoreSelection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
+    def _selection(self, point: BackupPoint) -> Selection:
+        return Selection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
 
     def _raise_revisions(self, point: BackupPoint) -> None:
         """Keep the standby's versions above the source's, so that none is issued twice after a promotion."""
@@ -311,7 +311,7 @@ class RecordCopier:
         self,
         *,
         client: Client,
-        selection: RestoreSelection,
+        selection: Selection,
         retrier: Retrier,
         indexes: CopiedIndexes,
         bytes_per_s_max: int | None,
@@ -374,7 +374,7 @@ class RecordCopier:
         return self._calls.restore([*deleted, *live], overwrite=True, standby_step=step).failures
 
 
-def live_among(changes: Iterable[ArchivedRecord], selection: RestoreSelection) -> list[BackupRecord]:
+def live_among(changes: Iterable[ArchivedRecord], selection: Selection) -> list[BackupRecord]:
     """The records to send for changes in any segments. The other changes are deletions."""
     segments = selection.inventory.segments
     live: list[BackupRecord] = []
