@@ -13,7 +13,7 @@ K1, B = 1.2, 0.75
 
 
 def words(text: str) -> list[str]:
-    folded = unicodedata.normalize("NFKC", text).casefold()
+    folded = unicodedata.normalize("NFKC", text).casefold().replace("\ufe0f", " ")  # it follows many emoji
     return "".join(char if unicodedata.category(char)[0] in "LMN" else " " for char in folded).split()
 
 
@@ -34,7 +34,7 @@ class Article(BaseModel):
 
 def search(client: Client, query: str, limit: int = 10) -> list[tuple[Record[Article], float]]:
     articles = client.collection(Article, prefix="article/")
-    lengths: dict[Any, int] = dict(client.count_by_value("article_lengths"))
+    lengths: dict[Any, int] = dict(articles.count_by_value("article_lengths"))
     total = sum(lengths.values())
     total_length = sum(length * count for length, count in lengths.items())
     if not total_length:

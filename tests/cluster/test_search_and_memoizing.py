@@ -116,6 +116,16 @@ def test_search_normalizes(client: Client, recipe: SimpleNamespace, articles: An
     """Case, punctuation and the encoding of an accent do not matter, in the text or in the query."""
     articles.set("1", recipe.Article(text="Straße, CAFE\u0301!"))
     assert [len(recipe.search(client, query)) for query in ("STRASSE", "(café)", "cafe", " ?! ")] == [1, 1, 0, 0]
+    articles.set("2", recipe.Article(text="love \u2764\ufe0fcoffee"))
+    assert [len(recipe.search(client, query)) for query in ("coffee", "\u2714\ufe0f")] == [1, 0]
+
+
+def test_search_without_its_indexes_fails(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
+    """It must not seem that nothing matches."""
+    articles.set("1", recipe.Article(text="tea"))
+    client.drop_index("article_lengths")
+    with pytest.raises(RingholdError, match="ensure_indexes"):
+        recipe.search(client, "tea")
 
 
 def test_oversized_texts_are_refused(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
