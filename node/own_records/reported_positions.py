@@ -2,8 +2,8 @@
 
 A *position* is an engine's id and the number of its last synced batch. A backup that is restored starts with the next
 generation, like a restart, but without votes and acknowledgements that its node gave after the backup. A restart never
-lacks a write that was reported as synced; a restored backup does. See docs/internals/network.md, "Old and copied
-disks".
+lacks a write that was reported as synced; a restored backup does.
+See docs/internals/network.md, "Old and copied disks".
 """
 
 from collections.abc import Iterable
