@@ -20,7 +20,7 @@ class ClusterSecrets:
     memberlist and MongoDB's key files work in the same way.
 
     A secret is accepted with and without the byte order mark that some editors put before it. It is used as the file
-    has it, because the nodes of commit 8549a2d take the mark for a part of the secret.
+    has it, because the nodes of release 0.1.0 take the mark for a part of the secret.
     """
 
     def __init__(self, secrets: Sequence[bytes]) -> None:

@@ -322,7 +322,7 @@ class AccessRules:
         return document
 
     def _document_without_sessions(self) -> dict[str, object]:
-        """The JSON without ended sessions. Only roles with limits have those fields, which release 8549a2d rejects."""
+        """The JSON without ended sessions. Only roles with limits have those fields, which release 0.1.0 rejects."""
         roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
         return {"users": self.users, "roles": roles, "tokens": self.tokens}
 

@@ -44,7 +44,7 @@ def partition_of(key: bytes, partitions: int) -> int:
 
 
 def partition_of_whole_key(key: bytes, partitions: int) -> int:
-    """The partition of a key in release 21e0793, which has no hash tags."""
+    """The partition of a key in release 0.1.0 with storage format 1, which has no hash tags."""
     return xxh3_64_intdigest(key) >> (HASH_BITS + 1 - partitions.bit_length())
 
 

@@ -70,7 +70,7 @@ INSERTED_FIELDS: Mapping[tuple[type, int], tuple[str, ...]] = {
     (Delete, 3): CONDITIONS,
     (config.ClientConfig, 19): ("no_quorum_backoff_s", "watch_silence_s_max", "use_proxy"),
 }
-"""The fields that were later inserted before the end of a class, by class and number of fields in release 21e0793."""
+"""Fields later inserted before the end of a class, by class and number of fields in 0.1.0 with storage format 1."""
 
 MOVED_TO_ADMIN = (
     *("topology", "status", "explain", "change", "plan", "decommission", "recommission", "remove_node", "cordon"),

@@ -174,6 +174,11 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         self._on_chord(chord_id, lambda chord: chord.add_task(token))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
+        """Stores a task's result as a part of its chord, and sends the body if that completes the header.
+
+        After an error of the cluster, `_on_chord` may run `count` again from its start. A part counts only once, and
+        `is_sent` outlives the runs, so that this call sends the body only once.
+        """
         if not request.group or not request.id:
             return
         part = self._part_of(request.id, state, result)
@@ -191,9 +196,11 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
 
         def count(chord: ChordRecords) -> None:
             progress = chord.store_part(request.id, request.group_index, part)
-            if progress.is_complete or is_sent:
+            if progress.is_complete or is_sent:  # an earlier run may have deleted the state, but not yet the parts
+                # Under a lock: sends the body unless another worker has, and deletes the chord's records.
                 chord.finish(lambda: send_once(chord, progress))
             else:
+                # Renews the TTLs of the parts and of a nested header, while other tasks still run.
                 chord.keep_parts(lambda: keep_header(chord, progress))
 
         self._on_chord(request.group, count)

@@ -69,7 +69,7 @@ class AccessCommands:
         """
         operations, level = operations_of(request), self._topology().feature_level
         if level < ROLE_LIMITS_LEVEL and any(isinstance(each, Role) and each.has_limits for each in operations):
-            raise not_enabled(ROLE_LIMITS_LEVEL, level)  # here, because a leader of release 8549a2d may ignore them
+            raise not_enabled(ROLE_LIMITS_LEVEL, level)  # here, because a leader of release 0.1.0 may ignore them
         granted = {grant.right for each in operations if isinstance(each, Role) for grant in each.grants}
         if level < INDEXES_LEVEL and Right.INDEX in granted:
             raise not_enabled(INDEXES_LEVEL, level)  # that release could not read the topology
@@ -119,7 +119,7 @@ class AccessCommands:
             except RingholdError as error:
                 if error.reason != "UNKNOWN_REQUEST":
                     raise
-            described = (await leader.send(Request(describe=DescribeRequest()))).describe  # of release 8549a2d
+            described = (await leader.send(Request(describe=DescribeRequest()))).describe  # of release 0.1.0
             if all(led.group != SYSTEM_GROUP for led in described.led_groups):
                 raise NotLeader(SYSTEM_GROUP, None, 0)
             return described.topology_epoch

@@ -35,7 +35,7 @@ class ProcessIncarnation(NamedTuple):
 class EarlierStart(NamedTuple):
     """What a disk has of one generation: the process that ran on it, and the last batch before the next start.
 
-    The nonce is unknown if that start was of release 8549a2d, or ended before its first sync.
+    The nonce is unknown if that start was of release 0.1.0, or ended before its first sync.
     """
 
     generation: int

@@ -3,6 +3,11 @@
 Replies are matched to requests by their ids. A failed request raises an error that says whether the peer may have
 received it. The contents of requests do not matter here, except that reads of one key and single commands are packed
 into parallel lists, because a message for each costs much of the work itself. See docs/internals/network.md.
+
+The send path: `request`, `read` or `propose` registers a `PendingRequest`, and puts the message into the `RequestQueue`
+of the peer's session. `_send_soon` schedules one `flush` for all peers, which waits briefly if more messages are likely
+(`_collect`). `flush` sends one frame per queue, and leaves the rest to the queue's own task. At the peer,
+`frame_received` serves the requests. Its replies travel the same way, and `accept_replies` completes the futures.
 """
 
 import asyncio
@@ -48,7 +53,7 @@ PackedCall: TypeAlias = tuple[int, int, int, bytes]
 PackedRow: TypeAlias = tuple[bytes, int, int, bool]
 """The row (empty if there is none), and the `term`, `log_time_ms` and `versions_may_return` of a ReadReply."""
 PackedOutcome: TypeAlias = tuple[bytes, int, int, int, float, float, float]
-"""An entry of PackedOutcomes, without its id."""
+"""A command's encoded outcome, `term`, `log_time_ms` and `changed_bytes`, and its seconds to append, sync and apply."""
 PackedAnswer: TypeAlias = Callable[[PackedOutcome | Reply], None]
 
 

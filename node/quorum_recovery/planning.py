@@ -131,12 +131,14 @@ def _plan_group(
 ) -> GroupPlan:
     healthy = {node_id: replica for node_id, replica in replicas.items() if replica.health is ReplicaHealth.HEALTHY}
     if healthy:
-        complete = {node_id: replica for node_id, replica in healthy.items() if not replica.data_loss}
-        plan = _plan_from_replicas(group, replicas, complete, topology) if complete else None
+        # First plan without the replicas that have lost data. An intact group needs nothing from them.
+        # Otherwise plan again with the newest log, even if its node has lost data: it may hold committed entries.
+        without_loss = {node_id: replica for node_id, replica in healthy.items() if not replica.data_loss}
+        plan = _plan_from_replicas(group, replicas, without_loss, topology) if without_loss else None
         if plan is not None and plan.verdict is GroupVerdict.INTACT:
             return plan
         best = _best_node(healthy)
-        return _plan_from_replicas(group, replicas, {**complete, best: healthy[best]}, topology)
+        return _plan_from_replicas(group, replicas, {**without_loss, best: healthy[best]}, topology)
     if group == SYSTEM_GROUP or restart_empty:
         return _plan_restart(group, replicas, topology, survivors)
     targets = _surviving_targets(group, topology, survivors) or _rotated(group, survivors)[:1]
@@ -222,9 +224,9 @@ def safe_voters(
 ) -> Sequence[ReplicaDescriptor]:
     """The candidates that can become voters, so that every majority of them has a replica with all committed entries.
 
-    Raft then elects only such a replica. At least `complete` of the candidates have all committed entries, and so do
-    those with the newest log, but it is unknown which others do. If the incomplete candidates can't be a majority, all
-    candidates become voters. Otherwise only those with the newest log do, and at most as many others.
+    Raft then elects only such a replica. `complete` is the least number of candidates with all committed entries. Those
+    with the newest log have them, but it is unknown which others do. If the incomplete candidates can't be a majority,
+    all become voters. Otherwise only those with the newest log do, and at most as many others.
     """
     if len(candidates) - complete <= len(candidates) // 2:
         return candidates

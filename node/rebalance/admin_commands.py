@@ -81,7 +81,7 @@ class AdminCommands:
             try:
                 reply = await leader.send(forwarded)
             except InvalidRequest:
-                if request.operations[0].raise_feature_level:  # release 8549a2d does not know it, and can't say why
+                if request.operations[0].raise_feature_level:  # release 0.1.0 does not know it, and can't say why
                     await self._cluster_upgrade.next_level()  # raises an error that names the nodes with an old release
                 raise
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)

@@ -1,7 +1,8 @@
 """Raises the feature level of the cluster: asks all nodes, pins all of them, and then commits the level.
 
-In this order a refusal changes nothing, and no node can run a release that lacks a committed level, because a *pinned*
-data directory is refused by such a release. See docs/internals/cluster.md, "Feature levels".
+In this order no node can run a release that lacks a committed level, because such a release refuses a *pinned* data
+directory. A refusal while asking changes nothing. A later one leaves the level as it is, but the nodes that were pinned
+stay so. See docs/internals/cluster.md, "Feature levels".
 """
 
 from collections.abc import Callable, Collection, Sequence

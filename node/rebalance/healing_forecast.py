@@ -1,6 +1,7 @@
 """Warns while all nodes are alive if the loss of a host could not be healed for lack of disk space.
 
 Runs on the leader of the system group, and applies the healer's own rule. See docs/internals/cluster.md, "Healing".
+`placements` are the nodes' reports on the present replicas and their free space, not a plan of where replicas go.
 """
 
 from collections import Counter
@@ -18,7 +19,7 @@ from .topology_changes import RunInThread, TopologyChanges
 INTERVAL_S = 15.0
 
 HOSTS_CHECKED_MAX = 5
-"""Only the hosts with the most data are checked, because each needs a placement, which in a large cluster is slow."""
+"""Only the hosts with the most data are checked, because finding new nodes for replicas is slow in a large cluster."""
 
 PAUSE_FACTOR = 100
 """The next forecast waits this many times as long as the last one took."""
@@ -51,7 +52,7 @@ class HealingForecast:
             worked_s = await self._run_round()
 
     async def _run_round(self) -> float:
-        """Update `shortage`. Returns how long the placements took to compute."""
+        """Update `shortage`. Returns how long `find_shortage` took, or 0 if it did not run."""
         topology = self._topology_changes.topology
         if topology is None or not self._topology_changes.is_leader or not await self._may_be_short(topology):
             self.shortage = ""
@@ -96,6 +97,8 @@ def bytes_by_host(placements: CollectedPlacements) -> Counter[Host]:
 def find_shortage(placements: CollectedPlacements) -> str:
     """Describes a host after whose loss healing would wait with NO_ROOM. Empty if none is found."""
     topology, rooms = placements.topology, placements.space.rooms
+    # The healer's rule takes each node's free space from its reply as a *witness* of a failure. Nothing has failed, so
+    # these replies are made up from the reported space.
     witnesses = {node_id: WitnessReply(room_bytes=max(0, room.room_bytes)) for node_id, room in rooms.items()}
     evidence = Evidence(placements, witnesses)
     for host, _ in bytes_by_host(placements).most_common(HOSTS_CHECKED_MAX):

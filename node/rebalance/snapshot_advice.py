@@ -26,28 +26,31 @@ INTERVAL_S = 4.0
 """The speed of a replay is measured over this time."""
 
 REPLAY_S_MIN = 10.0
-"""Saving less time is not worth giving up usable rows."""
+"""A peer that will have caught up within this time gets no advice, because a snapshot discards its usable rows."""
 
 MISSED_SHARE_MIN = 1 / 16
-"""The least lag worth a snapshot, as a share of the replica's uncompressed size: about one write in ten records. A
-shorter log costs less CPU than a snapshot, however slow its replay seems at the moment.
+"""The log that a replica lacks must exceed this share of its uncompressed size: about one write per ten records.
+Replaying a shorter log costs less CPU than a snapshot, however slow the replay is at the moment.
 """
 
 SNAPSHOT_BYTES_PER_S = 4 * MIB
-"""What a busy node is expected to copy as table files, uncompressed. Row by row, it is no faster than a replay."""
+"""The expected rate of a snapshot of table files on a busy node, in uncompressed bytes. A snapshot that is sent row by
+row is no faster than a replay, and is never advised."""
 
 WRITTEN_SHARE_MAX = 0.25
-"""The most that writes may take of that rate. Rows are larger than their entries, and outrunning throttles writers."""
+"""A group's write rate may be at most this share of the snapshot's rate, because writers that outrun a snapshot are
+throttled. The share is low because rows are larger than their log entries."""
 
 LINK_HEADROOM = 1.25
+"""The link to the peer is tested at this multiple of the rate that the snapshot needs."""
 LINK_TEST_VALID_S = 12.0
-"""A test delays the peer's requests on a slow link, so one serves all its groups for a while."""
+"""A test delays the peer's requests on a slow link, so its result is reused this long, for all groups."""
 
 REQUEST_S_MAX = 1.0
 
 
 class Lag(NamedTuple):
-    """The bytes of log that a replica lacks, and the uncompressed size of the snapshot that would replace them."""
+    """The bytes of log that a replica lacks, and the size of a snapshot. Despite its name, that is uncompressed."""
 
     log_bytes: int
     disk_bytes: int
@@ -90,6 +93,7 @@ class SnapshotAdvisor:
         self._reserve = replication.admission.reserve
         self._exchange = exchange
         self._installer = installer
+        # Under load, the pacer may slow a snapshot down to FACTOR_MIN times the configured limit.
         self._bytes_per_s = min(SNAPSHOT_BYTES_PER_S, FACTOR_MIN * (self._settings.snapshot_bytes_per_s_max or inf))
         self._link_tests: dict[str, tuple[float, float]] = {}
         """The time of the last test and the rate that it has proven, by peer."""

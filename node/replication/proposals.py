@@ -75,7 +75,7 @@ from .write_loop import WriteLoop
 
 ANCHOR_AHEAD_MS_MAX = 24 * 3600 * 1000
 """How far an anchor may be ahead of the log time below feature level 2. The log time falls back if the leader of an
-idle group changes, by up to six hours after one of release 8549a2d."""
+idle group changes, by up to six hours after one of release 0.1.0."""
 
 
 SMALL_COMMAND_BYTES_MAX = 512

@@ -2,8 +2,13 @@
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
 leader has its figures at once. The counters are not replicated: no row of a group and no outcome depends on them. Each
-batch stores the counters (*tallies*) that it changes, so they survive a crash. A stored counter names its group's
-state, and a start trusts a group's counters only if the newest names the present one.
+batch stores the counters that it changes, so they survive a crash. A counter is stored with a serial number and the
+checksum of its group's state, which *names* that state. After a restart, a group's counters are trusted only if the
+newest names the present state. Otherwise the rows have changed without them, and are read again.
+
+The usual changes are counted straight from the bytes of the stored rows (statemachine/encoding.py):
+
+    checksum header | kind | two versions | size of the index entries | index entries | value | expiry, if any
 """
 
 import asyncio
@@ -35,6 +40,7 @@ _KIND = HEADER_BYTES
 """Where a stored row says whether it ends with an expiry."""
 _WITHOUT_EXPIRY = ROW[0]
 _OVERHEAD_BYTES = PREFIX_BYTES + ENTRIES_AT
+"""What does not count as usage: the prefix of the stored key, and all of the row before its index entries."""
 
 
 @dataclass(slots=True)
@@ -108,7 +114,7 @@ class UsageCounters:
                 self._has_work.set()
 
     def _state_of(self, group: int) -> bytes:
-        """The header of a group's state. It is from memory, like the counters: both may include a failed batch."""
+        """The checksum of a group's state. It is from memory, like the counters: both may include a failed batch."""
         machine = self._machines.get(group)
         return b"" if machine is None else add_checksum(machine.state.SerializeToString())[:HEADER_BYTES]
 
@@ -168,7 +174,7 @@ class UsageCounters:
                     else:
                         key_bytes = len(stored_key) - PREFIX_BYTES
                         tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
-                if start == stored_key:  # each further length would find the same tally again
+                if start == stored_key:  # each further length would find the same counter again
                     break
         return state_keys
 

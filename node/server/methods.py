@@ -119,7 +119,7 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     if user is None:
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
-    if user.allows(Right.ADMIN):  # it includes these permissions, which clients of release 8549a2d can't read
+    if user.allows(Right.ADMIN):  # it includes these permissions, which clients of release 0.1.0 can't read
         grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP, Right.QUOTA)]
     return auth_pb2.WhoAmIResponse(
         user=user.user,

@@ -27,7 +27,9 @@ _ANY_ARRAY = re.compile(rb"\[")
 _ARRAY_WITHOUT_FIRST_VALUE = re.compile(rb"\[\s*+[\]n]")
 _OTHER_NAN_STRINGS = re.compile(rb'nan[ "]'), re.compile(rb"\\u00[246]")
 
-# These match the reversed text: the start of a value, then the name of its member.
+# These find the name of a member from its value. A regex can't look back over a name of any length, so they search the
+# reversed text: `"tags": [` becomes `[ :"sgat"`, of which _NAME captures `sgat"`. It also captures a backslash that
+# escapes that quote. A NaN string is three or more of N, a, n, spaces and escapes (reversed, too) between quotes.
 _NAME = rb'(?=\s*+:\s*+"([^"]*+"\\?))'
 _NAME_OF_ARRAY = re.compile(rb"\[" + _NAME)
 _NAME_OF_NAN = re.compile(rb"NaN" + _NAME)
@@ -42,7 +44,8 @@ class GapSearch:
             (index_id, escape(definition.stored_name.encode()).removesuffix(END), _reversed_names(definition))
             for index_id, definition in indexes
         ]
-        self._all_names = {name for _, _, path in self._indexes for name in path}
+        """For each index: its id, its name as entries have it, and the set of its `_reversed_names`."""
+        self._all_names = {name for _, _, path_names in self._indexes for name in path_names}
         fields = [definition.fields[0] for _, definition in indexes]
         is_nested = any(len(field.steps) > 1 for field in fields)
         self._hints = [_NAN, _ANY_ARRAY if is_nested else _ARRAY_WITHOUT_FIRST_VALUE]
@@ -68,11 +71,11 @@ class GapSearch:
         if len(content) <= SMALL_BYTES_MAX and not self._has_hint(content):
             return []
         indexed = {entry.partition(END)[0] for entry in split_valid_indexes(content)}
-        lacking = [(index_id, path) for index_id, name, path in self._indexes if name not in indexed]
+        lacking = [(index_id, path_names) for index_id, name, path_names in self._indexes if name not in indexed]
         if not lacking or not begins_like_object(value := value_of(content)):
             return []
         names = self._suspect_names(value)
-        return [index_id for index_id, path in lacking if names is None or names & path]
+        return [index_id for index_id, path_names in lacking if names is None or names & path_names]
 
     def _has_hint(self, text: bytes) -> bool:
         for hint in self._hints:  # noqa: SIM110 - a generator would double the cost

@@ -1,4 +1,4 @@
-"""`top`, `doctor cluster` and traces with real nodes, of which one runs release 8549a2d."""
+"""`top`, `doctor cluster` and traces with real nodes, of which one runs release 0.1.0."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The rolling upgrade of docs/operate/upgrade.md, from the release 8549a2d, with real nodes under load (P14)."""
+"""The rolling upgrade of docs/operate/upgrade.md, from release 0.1.0, with real nodes under load (P14)."""
 
 import json
 

@@ -1,7 +1,8 @@
 """Tries each operation that the imported `ringhold` has, and checks its effect.
 
 `python every_operation.py ENDPOINT LEVEL` prints the outcomes as JSON. It also runs with the libraries of the releases,
-so it uses only public names. LEVEL is the highest feature level that the library knows, and 0 for release 21e0793.
+so it uses only public names. LEVEL is the highest feature level that the library knows, and 0 for release
+0.1.0 with storage format 1.
 """
 
 import asyncio

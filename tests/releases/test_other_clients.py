@@ -85,7 +85,7 @@ def test_this_client_with_released_nodes(release, tmp_path):
     with node_of(release, tmp_path) as node:
         failed = failures_of_this_client(node)
     later = {name for level in LEVELS[LEVEL_OF[release] + 1 :] for name in level}
-    # Programs of release 8549a2d catch the InvalidRequest of a transaction over partitions.
+    # Programs of release 0.1.0 catch the InvalidRequest of a transaction over partitions.
     kinds = dict.fromkeys(("over_partitions", "consistent"), "InvalidRequest") if release == FORMAT_2 else {}
     assert {
         name: outcome
@@ -142,7 +142,7 @@ def test_these_commands_with_released_nodes(release, tmp_path, monkeypatch, caps
 
 @pytest.mark.exhaustive
 def test_a_later_right_is_hidden_from_no_client(tmp_path):
-    """Both releases send the same request. Version 0.2.0 needs the right, so 8549a2d fails as the manual says."""
+    """Both releases send the same request. Version 0.2.0 needs the right, so 0.1.0 fails as the manual says."""
     with node_of(None, tmp_path) as node, Client(node.grpc, timeout=60) as client:
         client.admin.change_access(Role("nightly", (Grant(Right.BACKUP),)))
         command = ("-P", "-m", "ringhold", "role", "list", "--endpoints", node.grpc)

@@ -98,7 +98,7 @@ def log_restarts(folder: Path) -> int:
 
 
 def create_format_2_file(folder: Path, rows: Mapping[bytes, bytes]) -> None:
-    """Create the SQLite file of an engine as the release 8549a2d does: one table, and no `auto_vacuum`."""
+    """Create the SQLite file of an engine as release 0.1.0 does: one table, and no `auto_vacuum`."""
     make_directory(folder)
     with closing(sqlite3.connect(folder / "rows.sqlite")) as connection:
         connection.executescript(

@@ -16,10 +16,10 @@ try:
 
     app = PROGRAM.app
 except ModuleNotFoundError:
-    try:  # 8549a2d
+    try:  # 0.1.0
         from ringhold.node.cli.errors import ExitCode
         from ringhold.node.cli.root import app
-    except ModuleNotFoundError:  # 21e0793
+    except ModuleNotFoundError:  # 0.1.0 with storage format 1
         from ringhold.node.cli.commands import app
         from ringhold.node.cli.failure import ExitCode
 

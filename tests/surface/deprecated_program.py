@@ -1,4 +1,4 @@
-"""A program for release 21e0793: `python deprecated_program.py ENDPOINT KEY`. It needs a single node, node-1."""
+"""A program for 0.1.0 with storage format 1: `python deprecated_program.py ENDPOINT KEY`. Needs one node, node-1."""
 
 import asyncio
 import sys

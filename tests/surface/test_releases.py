@@ -57,7 +57,7 @@ EXCUSED = {
     "8549a2d": (NONE_SELECTED_ALL,),
     "21e0793": (
         NONE_SELECTED_ALL,
-        # They contradict 8549a2d; see docs/reference/deprecated.md.
+        # They contradict 0.1.0; see docs/reference/deprecated.md.
         r"setting partitions: default=64",
         r"call ClientConfig: 1\d:\w+",
         r"call Limits: 1[1-9]:\w+",

@@ -1,4 +1,8 @@
-"""Parses a filter's JSON. Anything unknown raises InvalidRequest (FILTER_INVALID), so no condition is ever ignored."""
+"""Parses a filter's JSON. Anything unknown raises InvalidRequest (FILTER_INVALID), so no condition is ever ignored.
+
+A filter records what nodes of version 0.3.0 can't take: it is *long* if it exceeds their limits, and the *later
+operators* are those that they lack. Apart from that, a *small* filter, of up to 1 KiB, has faster paths.
+"""
 
 import json
 from collections.abc import Callable, Mapping
@@ -103,7 +107,7 @@ class Filter:
 
     @cached_property
     def test_flat(self) -> FlatTest:
-        """The fast test without pauses. Compiling can't pause either, so for a long filter it decides nothing."""
+        """The fast test without pauses. Compiling can't pause either, so it decides only for a small filter."""
         return compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
 
     @property

@@ -1,5 +1,7 @@
 """What differs between Linux, macOS and Windows. The README says what runs where.
 
+It also has `asks_for_traces`, which reads OpenTelemetry's environment variables without importing that library.
+
 Each function asks for the feature that it needs, not for the name of the system, so that tests can imitate a system by
 hiding features. Every command imports this module before it handles signals, so it imports very little.
 """

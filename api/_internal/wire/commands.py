@@ -1,13 +1,18 @@
-"""Splits the mutations of a batch that share a partition and a request_id into commands, and names each command.
+"""The format of request ids, and the limits and ids of the commands into which a gateway splits a batch.
 
-Nodes and clients must agree on this: a client that got no answer to a batch uses the id to resolve the right command.
+Mutations that share a partition and a request_id fill one command after the other (node/gateway/batches.py). Nodes and
+clients must agree on the ids: a client that got no answer to a batch uses them to resolve the right command.
 """
 
 REQUEST_ID_BYTES = 16
 """The size of the random ids that clients and gateways create."""
 
 DRAWN_MARK = b"\xffRh\x01"
-"""The suffix of ids that clients generate. No first attempt is noted for them, so a retry needs the anchor."""
+"""Ends a *drawn* id: one that a Python client has generated at random, and that the application has not chosen.
+
+A retry with such an id must bring its *anchor*, the log time from which the outcome is kept. For a chosen id, the
+cluster can instead record the time of the first attempt, and use that (node/router/anchors.py).
+"""
 DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 
 ANCHOR_WANTED = 2**62

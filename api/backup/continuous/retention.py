@@ -1,4 +1,14 @@
-"""Lists the series (directories) of restore points, and removes those that no backup needs. Neither needs the key."""
+"""Lists the series (directories) of restore points, and removes those that no backup needs. Neither needs the key.
+
+A restore point can be restored only on top of a *base*: an earlier backup, with no point missing in between. In the
+timeline (timeline.py), each point has a `State` with its `bases`, the newest first, so `bases[-1]` is the oldest:
+
+    points of the series A and B    A0      A1      A2      B0      B1
+    backups                             X                       Y
+    bases                           none    X       X       X       Y, X
+
+A base `is_proven` if the *head* (header file) of a series says that the series begins with it. X and Y are not.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -59,13 +69,15 @@ def list_series(
     reader = TimelineReader(destination, complete_among(list_backups(destination) if backups is None else backups))
     ids = list(reader.series)
     reader.list_files(ids if all_files else ids[-CHECKED_SERIES:])
-    # Such a backup lies somewhere within a series, whose earlier points can't be restored.
+    # An unproven base lies somewhere within a series. If it is the oldest, the points before it can't be restored,
+    # and only a listing shows which those are.
     oldest_bases = (each.bases[-1] for each in reader.timeline.states if each.bases)
     reader.list_files({each.series for each in oldest_bases if not each.is_proven})
     return describe_series(reader, ids)
 
 
 def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSeries]:
+    """Describes these series. Lists the files only of those that the next head does not summarize (in `before`)."""
     heads = [each.head for each in reader.series.values() if each.head]
     summaries = {PointId.parse(each.previous).series: each.before for each in heads if each.previous and each.before}
     reader.list_files(each for each in ids if each not in summaries)
@@ -137,7 +149,7 @@ def problems_of(
         bases = (each.head.base for each in others.values() if each.head and each.id < series.id)
         if is_missing and series.head.base in bases:
             yield f"{previous.name} is missing"
-    yield from (each.hole for each in states if each.hole)
+    yield from (each.hole for each in states if each.hole)  # each names a point that the numbering skips
     yield from series.missing.values()
     yield from (
         f"{b.name} has the number of another restore point" for a, b in pairwise(series.points) if a.number == b.number

@@ -5,7 +5,7 @@ Protobuf ignores unknown fields, so an earlier node could silently drop a part o
 * A new field travels in a form that earlier nodes refuse. `explained` recognizes these refusals, often by their
   messages, which never change in a release. It replaces them by an error that names the feature level needed.
 * Below some feature levels, the client adapts a request before sending it (`fit_edits_to_level`, `fall_back_to_pcre`).
-* The *first release* (0.1.0 with storage format 1, commit 21e0793) would drop a condition or a TTL without refusing,
+* The *first release* (0.1.0 with storage format 1) would drop a condition or a TTL without refusing,
   so the client refuses in its place. Its nodes never form a cluster with later ones.
 """
 

@@ -93,10 +93,12 @@ class Routing:
         self._endpoints = tuple(dict.fromkeys(endpoints))
         self._config = config
         self._rng = rng
+        # The addresses to choose from (the given endpoints and the serving nodes), and their health.
         self._addresses: Sequence[str] = self._endpoints
         self._backoffs: dict[str, EndpointBackoff] = {}  # the endpoints at which this client has failed
         self._without_quorum_until: dict[str, float] = {}  # those that answer, but have reached no quorum
         self._unresponsive: set[str] = set()  # those that gossip reports as suspect or gone
+        # The partitions and the nodes, as topologies and responses have described them.
         self._partitions: list[PartitionState] = []
         self._leaders: Sequence[str] = ()
         """The distinct leaders in `_partitions`, with "" for an unknown one. Only a topology changes them."""
@@ -112,6 +114,7 @@ class Routing:
         """The endpoints that attempts wait for while they work. Behind a load balancer, pings may reach other nodes."""
         self.is_local = False
         """Whether the only node is that of a local directory, which sleeps whenever this machine does."""
+        # The cluster as a whole.
         self.cluster_id = ""
         self.feature_level = 0
         """The highest feature level that a topology has named."""
@@ -122,12 +125,14 @@ class Routing:
         self.is_first_release = False
         """Whether the cluster runs the first release (earlier_nodes.py). Its upgrade gives it another id."""
         self.metadata: Metadata = (*credentials, (CLIENT_RELEASE_KEY, __version__))
+        # The check that all given endpoints belong to one cluster.
         self.mixed_endpoints_error: ClusterMismatch | None = None
         """Set if the client was created with endpoints of different clusters. Then no call succeeds."""
         self.endpoints_to_check = list(self._endpoints)
         """The given endpoints that may belong to another cluster. A call takes one, and requests its topology."""
         self._unchecked = set(self._endpoints)
         """The given endpoints that have neither named their cluster nor failed."""
+        # The age of the topology, which decides when to request it again.
         self._epoch = 0
         self._is_outdated = True
         self._updated_at = 0.0
@@ -247,12 +252,13 @@ class Routing:
         if len(topology.partitions) != len(self._partitions):
             self._partitions = [PartitionState() for _ in topology.partitions]
         partitions = list(zip(self._partitions, topology.partitions, strict=True))
+        # A partition refers to its leader and replicas by their positions in `topology.nodes`.
         node_addresses = {at: self._addresses_of(node) for at, node in enumerate(topology.nodes) if _is_serving(node)}
         serving = {at: best for at, (best, *_) in node_addresses.items()}
-        is_newer = topology.epoch > self._epoch
-        is_current = is_newer or all(partition.term >= state.term for state, partition in partitions)
+        has_newer_epoch = topology.epoch > self._epoch
+        is_up_to_date = has_newer_epoch or all(partition.term >= state.term for state, partition in partitions)
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
-        if is_current:
+        if is_up_to_date:
             self._set_addresses(tuple(dict.fromkeys((*self._endpoints, *serving.values()))))
             self.nodes = {
                 address: KnownNode(self.cluster_id, topology.nodes[at].id, topology.nodes[at].http_address)
@@ -267,7 +273,8 @@ class Routing:
                 for at, node in enumerate(topology.nodes)
                 if node.liveness in UNRESPONSIVE
             }
-        # A log time shows that `source` has just reached the leader.
+        # A log time shows that `source` has just reached that leader, which is then no longer avoided for lack of a
+        # quorum. That is no evidence about `source` itself.
         reached = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
         self._without_quorum_until = {
             address: until
@@ -282,7 +289,7 @@ class Routing:
                 state.leader, state.term = serving.get(partition.leader), partition.term
             elif partition.term > state.term or is_gone:  # the old leader is not even a good guess
                 state.leader, state.term = None, partition.term
-            if is_current:
+            if is_up_to_date:
                 state.replicas = [serving[at] for at in partition.replicas if at in serving]
             # A node that is not the leader may report the same old log time again and again. Only a newer one is fresh.
             if partition.log_time_ms > state.log_time_ms:

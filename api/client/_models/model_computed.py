@@ -54,7 +54,10 @@ class StoredComputed:
         return all(parent.name == step.name for parent, step in zip(self.parents, steps, strict=False))
 
     def hidden_in(self, text: bytes) -> bytes:
-        """Removes the field from a record if the model forbids or keeps extras. Raises ValueError, RecursionError."""
+        """Returns a record's JSON without this field, which the model would refuse or keep as an extra when it loads.
+
+        If the model ignores extras, the JSON stays as it is. Raises ValueError, RecursionError.
+        """
         if self.field.owner.model_config.get("extra") in (None, "ignore"):
             return text
         document = parsed(text)
@@ -85,6 +88,7 @@ class StoredComputed:
         return is_optional and getattr(owner, self.field.name) is None
 
     def shown_in(self, document: Any, value: Any) -> list[Any]:
+        """The field's values as `value`, the loaded document, computes them. `stored_in` gives the stored ones."""
         return [getattr(owner, self.field.name) for _, owner in _owners_at(document, value, self.parents)]
 
 
@@ -100,6 +104,7 @@ def declared_computed(model: type) -> tuple[StoredComputed, ...]:
     for index in declared if isinstance(declared, tuple | list) else ():
         for names in _paths_of(index):
             if choices := _path_to_computed(model, names):
+                # The last choice stands for each name. A path through a union is refused below.
                 *parents, field = (each[-1] for each in choices)
                 computed = StoredComputed(tuple(parents), field, index.name)
                 if problem := _why_not_storable(choices):
@@ -136,7 +141,10 @@ def _paths_in(condition: Any, base: tuple[str, ...]) -> Iterator[tuple[str, ...]
 
 
 def _path_to_computed(model: type, names: Sequence[str]) -> list[list[ModelField]]:
-    """The `path_choices` up to the first computed field, which is stored whole. Empty if there is none."""
+    """The path up to its first computed field, which is stored whole. Empty if there is none.
+
+    It has a list of *choices* for each name: the field of that name, or several if members of a union share the name.
+    """
     named: list[str] = []
     last: list[ModelField] = []
     for name in names:

@@ -1,6 +1,7 @@
 """Enforces the rule of all writes through a model (P18): what is stored loads as the object that the caller meant.
 
-Nothing here knows which features of a library lose data. The text is loaded and compared with the object.
+A loss is found by loading the JSON and comparing the result with the object, whichever feature of a library causes it.
+Only then are known features, such as excluded fields, serializers and secrets, used to judge whether it is intended.
 """
 
 import math
@@ -67,21 +68,21 @@ class ModelWriter:
         """
         if not isinstance(value, self.model):
             raise TypeError(f"the value must be of type {self.model.__name__}, not {type(value).__name__}")
-        first = self._written(value, write)
-        loaded = load_model(self.model, first)
-        text = self._written(loaded, write)  # as the model has converted it, so that indexes have its types
-        text = with_computed(self.model, text)
-        found = list(differences(value, loaded))
-        if text == first and not found:
-            return text
+        as_given = self._written(value, write)
+        loaded = load_model(self.model, as_given)
+        as_stored = self._written(loaded, write)  # as the model has converted it, so that indexes have its types
+        as_stored = with_computed(self.model, as_stored)
+        differing = list(differences(value, loaded))
+        if as_stored == as_given and not differing:
+            return as_stored
         # A difference is harmless if validation in Python makes it too. Any other is a loss, which `on_loss` handles if
         # the model explains it, and which otherwise raises.
-        losses = self._unstable_fields(loaded, text)
+        losses = self._unstable_fields(loaded, as_stored)
         unstable = set(losses)
-        for each in self._unexplained(loaded, [each for each in found if each.path not in unstable], validated):
+        for each in self._unexplained(loaded, [each for each in differing if each.path not in unstable], validated):
             losses[each.path] = self._reason_or_error(loaded, each)
         self._report(loaded, losses)
-        return text
+        return as_stored
 
     def _written(self, value: Any, write: Callable[[Any], bytes]) -> bytes:
         try:
@@ -106,23 +107,23 @@ class ModelWriter:
         self, loaded: Any, found: list[ObjectDifference], validated: Collection[Path]
     ) -> list[ObjectDifference]:
         """The differences that remain if the model converts and validates the application's values in Python."""
-        final, given = [], {}
+        remaining, to_validate = [], {}
         for each in found:
             is_validated = any(each.path[: len(path)] == path for path in validated)
             if is_validated or not each.path or each.is_only_the_class:
-                final.append(each)
+                remaining.append(each)
             else:
-                given[each.path] = each.meant
-        return [*final, *differences(changed(loaded, given), loaded)]
+                to_validate[each.path] = each.meant
+        return [*remaining, *differences(changed(loaded, to_validate), loaded)]
 
     def _reason_or_error(self, loaded: Any, difference: ObjectDifference) -> str:
         """Returns why the loss may be intended. Otherwise raises an error, whose message has none of the values."""
-        meant, found = type(difference.meant).__name__, type(difference.found).__name__
+        meant_type, found_type = type(difference.meant).__name__, type(difference.found).__name__
         reason = declared_loss(loaded, difference)
         if reason is not EXCLUDED and (problem := never_meant(difference.meant)):  # an excluded secret may be lost
             raise unfit(self.model, dotted(difference.path), problem)
         if reason is None:
-            problem = "another value" if meant == found else f"{found}, not as {meant}"
+            problem = "another value" if meant_type == found_type else f"{found_type}, not as {meant_type}"
             raise unfit(self.model, dotted(difference.path), f"it would be read back as {problem}")
         return reason
 

@@ -1,13 +1,20 @@
 """Counts the matches of a selection, so that each record that matches throughout counts exactly once.
 
-A count needs no order. It covers one partition after the other, so that nodes return numbers instead of keys. Its page
-token has the next group (4 bytes), and the last pair that was counted there, if there is one.
+A count needs no order, so nodes return numbers instead of keys, and the client adds up the pages. A *pair* is an index
+value with a key. A page token has one of three formats:
 
-A *pair* is an index value with a key. That token suffices unless a page ends within a partition whose records can move
-in the index. Then the token has a `Begun`, which holds back the partition's numbers until it is known that no record
-has moved. See docs/internals/query-execution.md.
+* A plain position: the next group (4 bytes), and the last pair counted there, if any. Groups are counted in turn.
+* A `Begun`, if a page ends within a group whose records a write can move in the index, past that pair or back.
+* A `Progress`, for a scan with a filter. It reads every record, so it runs as an aggregate, in all groups at once.
 
-A scan with a filter reads every record, so it runs as an aggregate without measures, in all partitions at once.
+The `mark` of a `Begun` is its state (reading/continued_counts.py has the leader's side):
+
+* BY_INDEX counts in index order. The token holds back the group's numbers until its last page. If the records have
+  changed between two pages, and the leader has not kept its storage view of them, the group starts over.
+* After too many starts, or with too much to hold back, the group starts over BY_SORTING, or BY_SCANNING if the leader
+  finds it too large for that. Both count in key order, in which nothing moves, so each page reports its numbers.
+
+See docs/internals/query-execution.md.
 """
 
 from collections import Counter
@@ -45,7 +52,8 @@ PADDED_BYTES = 8 * KIB
 """An encrypted token is padded to a multiple of this size, or it would reveal the length of a hidden pair."""
 
 BEGINNINGS_MAX = 3
-"""After this many starts a partition is counted in key order. Under writes the first fails: it keeps no view."""
+"""After this many starts a partition is counted in key order. Under writes the first start fails, because a leader
+keeps its storage view only for a request that already has a `Begun`."""
 
 Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 
@@ -53,8 +61,8 @@ Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 class Begun(msgspec.Struct, array_like=True, frozen=True):
     """A count's position within a group, and the numbers not yet reported (`pairs`, `values`, `indexes`).
 
-    `mark` names the method: BY_INDEX with the state of the group that was counted, or key order (BY_SORTING,
-    BY_SCANNING). `last` is the pair or key after which it continues. `beginnings` counts the starts in this group.
+    `mark` is BY_INDEX followed by the version of the group's records that was counted, or BY_SORTING or BY_SCANNING.
+    `last` is the pair or key after which the count continues. `beginnings` is how often it has started in this group.
     """
 
     group: Natural
@@ -198,7 +206,7 @@ async def visible_count(
 
 
 def _is_begun(position: bytes) -> bool:
-    """Whether a position is a `Begun`. The other form begins with a zero byte, and no encoded array does."""
+    """Whether a position is a `Begun` or a `Progress`. Unlike those, a plain position begins with a zero byte."""
     return position[0] != 0
 
 
@@ -226,7 +234,7 @@ async def _continued(
     if (count := gathered.counts.get(group)) is None or not count.mark:  # an invalid answer of a node
         raise incomplete_error([group])
     beginnings = begun.beginnings + 1
-    if is_by_index and have_same_records(begun.mark, count.mark):
+    if is_by_index and have_same_records(begun.mark, count.mark):  # the leader has continued, not started over
         held = GroupCount(group, begun.pairs, b"", list(starmap(IndexCount, begun.indexes)), list(begun.values.items()))
         pairs, values, indexes = _sums([count, held])
         count, beginnings = count._replace(pairs=pairs, values=list(values.items()), indexes=indexes), begun.beginnings

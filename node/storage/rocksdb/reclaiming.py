@@ -2,8 +2,9 @@
 
 RocksDB compacts only when writes fill a level, so without writes it keeps deleted rows forever. A *pass* rewrites the
 store from its first key to its last, a few tables in each step. It begins when a tenth of the store is garbage, so it
-writes at most about ten bytes for each deleted one. If that garbage is in the logs and outcomes, the pass covers only
-their ranges. See docs/internals/storage.md.
+writes at most about ten bytes for each deleted one. If that garbage is *short-lived* (in the key ranges SHORT_LIVED,
+such as logs, outcomes and history, which every write passes through), the pass covers only those ranges.
+See docs/internals/storage.md.
 """
 
 import threading
@@ -65,6 +66,8 @@ class Reclaimer:
         self._write_lock = write_lock
         self._clock = clock
         self._pass: CompactionPass | None = None
+        # `_waiting_since` is when the engine was last busy, or a step could not run: the next is due `idle_s` later.
+        # `_counting_since` is when `written_bytes` was last reset, so that a trickle of writes never adds up to busy.
         self._waiting_since = self._counting_since = self._clock.now()
 
     def is_due(self) -> bool:

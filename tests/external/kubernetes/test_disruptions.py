@@ -1,4 +1,4 @@
-"""One cluster from the manifests, which begins as release 8549a2d, under rollouts and evictions."""
+"""One cluster from the manifests, which begins as release 0.1.0, under rollouts and evictions."""
 
 import os
 from contextlib import closing
@@ -39,7 +39,7 @@ def slow_calls(callers):
 
 
 def test_upgrade_from_an_earlier_release(store, image):
-    """The runbook takes the image and the manifests of 8549a2d to ours, and raises the feature level."""
+    """The runbook takes the image and the manifests of 0.1.0 to ours, and raises the feature level."""
     assert store.versions_and_level()[0] == {"0.1.0"}
     with store.writing():
         store.shell(upgrade_runbook("Kustomize"))
