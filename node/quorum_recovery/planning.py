@@ -208,10 +208,10 @@ def _surviving_configuration(previous: Configuration, best: str, replicas: Repli
     candidates = [voter for voter in previous.all_voters if _has_replica(voter, usable)]
     if best not in {candidate.node_id for candidate in candidates}:
         candidates.append(ReplicaDescriptor(best, usable[best].replica_id))
-    complete = {node_id: replica for node_id, replica in usable.items() if not replica.data_loss}
+    without_loss = {node_id: replica for node_id, replica in usable.items() if not replica.data_loss}
     # A committed entry is on a majority of one half at least, but it is unknown of which.
     surviving_holders_min = min(
-        half.quorum - sum(not _has_replica(voter, complete) for voter in half.voters) for half in previous.halves
+        half.quorum - sum(not _has_replica(voter, without_loss) for voter in half.voters) for half in previous.halves
     )
     voters = safe_voters(candidates, usable, complete=surviving_holders_min)
     others = [each for each in (*candidates, *previous.all_voters, *previous.learners) if _has_replica(each, replicas)]

@@ -36,7 +36,7 @@ BYTES_PER_READ = 64 * KIB
 
 _ROW = int(Kind.ROW)
 _STATE = int(Kind.STATE)
-_KIND = HEADER_BYTES
+_KIND_AT = HEADER_BYTES
 """Where a stored row says whether it ends with an expiry."""
 _WITHOUT_EXPIRY = ROW[0]
 _OVERHEAD_BYTES = PREFIX_BYTES + ENTRIES_AT
@@ -69,7 +69,7 @@ class UsageCounters:
         self.prefixes: tuple[bytes, ...] = ()
         self._engine = engine
         self._machines = machines
-        self._tallies: dict[bytes, UsageCounter] = {}
+        self._counters: dict[bytes, UsageCounter] = {}
         """The counters, by the stored key with which their rows begin."""
         self._lengths: list[int] = []
         """The distinct lengths of those keys, ascending."""
@@ -92,9 +92,9 @@ class UsageCounters:
 
     def of(self, group: int, prefix: bytes) -> UsageCounter:
         """The counter of a prefix in a healthy replica of a partition. Call `follow_replicas` after the last await."""
-        tally = self._tallies[row_key(group, prefix)]
-        assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
-        return tally
+        counter = self._counters[row_key(group, prefix)]
+        assert counter.machine is self._machines[group], "the tally is of rows that have been replaced"
+        return counter
 
     def resume(self, saved: Mapping[bytes, SavedUsageCounter | None]) -> None:
         """Continue from the stored counters that match the rows. Call it before the replicas apply anything."""
@@ -105,9 +105,9 @@ class UsageCounters:
         self._serial = readable[-1][0] if readable else 0
         for start, each in saved.items():
             group = group_of(start)
-            if each is not None and group in current and (tally := self._tallies.get(start)) is not None:
-                tally.position = each.position
-                tally.used_bytes = each.used_bytes
+            if each is not None and group in current and (counter := self._counters.get(start)) is not None:
+                counter.position = each.position
+                counter.used_bytes = each.used_bytes
                 self._unsaved[group].pop(start, None)
             else:
                 self._unsaved[group][start] = None
@@ -120,24 +120,24 @@ class UsageCounters:
 
     def _renew(self) -> None:
         self._counted_machines = dict(self._machines)
-        tallies: dict[bytes, UsageCounter] = {}
+        counters: dict[bytes, UsageCounter] = {}
         for group, machine in self._counted_machines.items():
             for prefix in self.prefixes if group != SYSTEM_GROUP else ():
                 start = row_key(group, prefix)
-                tally = self._tallies.get(start)
-                if tally is None or tally.machine is not machine:
-                    tally = UsageCounter(group, machine, *row_ranges([group], keys_with_prefix(prefix))[0])
+                counter = self._counters.get(start)
+                if counter is None or counter.machine is not machine:
+                    counter = UsageCounter(group, machine, *row_ranges([group], keys_with_prefix(prefix))[0])
                     self._unsaved[group][start] = None
-                tallies[start] = tally
-        for start, tally in self._tallies.items():
-            if start not in tallies:
-                self._unsaved[tally.group][start] = None
-        self._tallies = tallies
+                counters[start] = counter
+        for start, counter in self._counters.items():
+            if start not in counters:
+                self._unsaved[counter.group][start] = None
+        self._counters = counters
         self._has_work.set()
 
     def add_changes(self, staged: StagedBatch) -> None:
         """Count a batch of applied entries, and add the counters to it. It must be written before the next await."""
-        if not self._tallies:
+        if not self._counters:
             return
         for state_key in self._count(staged):
             group = group_of(state_key)
@@ -148,7 +148,7 @@ class UsageCounters:
     def _count(self, staged: StagedBatch) -> list[bytes]:
         """Count the changed rows. Returns the keys of the states in the batch; a row never changes without one."""
         # Every replica runs this for every write, so the usual cases call no function.
-        tallies = self._tallies
+        counters = self._counters
         lengths = self._lengths
         loaded = staged.loaded
         state_keys = []
@@ -159,21 +159,21 @@ class UsageCounters:
                 continue
             for length in lengths:
                 start = stored_key[:length]
-                if start in tallies and stored_key < (tally := tallies[start]).position:
-                    self._unsaved[tally.group][start] = None
+                if start in counters and stored_key < (counter := counters[start]).position:
+                    self._unsaved[counter.group][start] = None
                     old = loaded[stored_key] if stored_key in loaded else self._engine.get(stored_key)
                     if (
                         old
                         and new
                         and old[ENTRIES_SIZE] == NO_INDEXES == new[ENTRIES_SIZE]
-                        and old[_KIND] == new[_KIND]
+                        and old[_KIND_AT] == new[_KIND_AT]
                     ):
-                        tally.used_bytes += len(new) - len(old)  # replaced, and neither has index entries
-                    elif new and not old and new[ENTRIES_SIZE] == NO_INDEXES and new[_KIND] == _WITHOUT_EXPIRY:
-                        tally.used_bytes += len(stored_key) + len(new) - _OVERHEAD_BYTES
+                        counter.used_bytes += len(new) - len(old)  # replaced, and neither has index entries
+                    elif new and not old and new[ENTRIES_SIZE] == NO_INDEXES and new[_KIND_AT] == _WITHOUT_EXPIRY:
+                        counter.used_bytes += len(stored_key) + len(new) - _OVERHEAD_BYTES
                     else:
                         key_bytes = len(stored_key) - PREFIX_BYTES
-                        tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
+                        counter.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
                 if start == stored_key:  # each further length would find the same counter again
                     break
         return state_keys
@@ -182,14 +182,14 @@ class UsageCounters:
         """Stage all unsaved counters of a group together, because the newest one vouches for the others."""
         self._serial += 1
         starts = self._unsaved.pop(group, {})
-        if group != SYSTEM_GROUP and self.prefixes and self._tallies.keys().isdisjoint(starts):
+        if group != SYSTEM_GROUP and self.prefixes and self._counters.keys().isdisjoint(starts):
             starts[row_key(group, self.prefixes[0])] = None  # one must name the new state
         for start in starts:
-            tally = self._tallies.get(start)
+            counter = self._counters.get(start)
             saved = (
                 None
-                if tally is None
-                else SavedUsageCounter(self._serial, state, tally.position, tally.used_bytes).encode()
+                if counter is None
+                else SavedUsageCounter(self._serial, state, counter.position, counter.used_bytes).encode()
             )
             changes[USAGE_COUNTER_PREFIX + start] = saved
 
@@ -205,14 +205,14 @@ class UsageCounters:
         while True:
             await self._has_work.wait()
             self._has_work.clear()
-            while incomplete := [(start, each) for start, each in self._tallies.items() if not each.is_complete]:
-                for start, tally in incomplete:
+            while incomplete := [(start, each) for start, each in self._counters.items() if not each.is_complete]:
+                for start, counter in incomplete:
                     await next_slice()
                     self.follow_replicas()
-                    if self._tallies.get(start) is tally:
-                        self._read_slice(tally)
-                        self._unsaved[tally.group][start] = None
-                        self._save(tally.group)
+                    if self._counters.get(start) is counter:
+                        self._read_slice(counter)
+                        self._unsaved[counter.group][start] = None
+                        self._save(counter.group)
             for group in list(self._unsaved):
                 await next_slice()
                 self.follow_replicas()

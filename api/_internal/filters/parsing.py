@@ -55,8 +55,8 @@ CONDITIONS_MAX = 200
 """The operators of a filter, of which each value of `$all` is one."""
 OPERANDS_MAX = 2_500
 """The values of a filter, also those within arrays and objects. This many UUIDs fit into FILTER_BYTES_MAX."""
-SHORT_FILTER_BYTES_MAX = 64 * KIB
-SHORT_OPERANDS_MAX = 2_000
+FILTER_BYTES_MAX_IN_0_3 = 64 * KIB
+OPERANDS_MAX_IN_0_3 = 2_000
 """The limits of version 0.3.0."""
 NAMED_ZONES_MAX = 8
 """The different names of zones in a filter. Each may have to be read from a file."""
@@ -185,7 +185,7 @@ def _extended_json(value: object) -> Any:
 def parse_filter(text: str) -> Filter:
     if len(text) > FILTER_BYTES_MAX:
         raise _too_large()
-    return _parse_short(text) if len(text) <= KIB else _parse_long(text)
+    return _parse_small(text) if len(text) <= KIB else _parse_large(text)
 
 
 def _parse(text: str) -> Filter:
@@ -197,7 +197,7 @@ def _parse(text: str) -> Filter:
         raise _too_large()
     first_names = frozenset([path[:1] for path in paths_of(root)])
     reader = _shared_reader(first_names) if len(canonical) <= 2 * KIB else FieldReader(first_names)
-    is_long = len(canonical) > SHORT_FILTER_BYTES_MAX or parser.operands > SHORT_OPERANDS_MAX
+    is_long = len(canonical) > FILTER_BYTES_MAX_IN_0_3 or parser.operands > OPERANDS_MAX_IN_0_3
     return Filter(
         text=canonical.decode(),
         root=root,
@@ -213,11 +213,11 @@ def _parse(text: str) -> Filter:
 _shared_reader = lru_cache(maxsize=256)(FieldReader)
 
 # A parsed filter takes up to thirty times the memory of its text.
-_parse_long = lru_cache(maxsize=8)(_parse)
+_parse_large = lru_cache(maxsize=8)(_parse)
 
 
 @lru_cache(maxsize=1_024)
-def _parse_short(text: str) -> Filter:
+def _parse_small(text: str) -> Filter:
     if (equality := equality_in(text)) is None:
         return _parse(text)
     path, reader = _path_and_reader(equality.field)

@@ -253,33 +253,35 @@ class Routing:
             self._partitions = [PartitionState() for _ in topology.partitions]
         partitions = list(zip(self._partitions, topology.partitions, strict=True))
         # A partition refers to its leader and replicas by their positions in `topology.nodes`.
-        node_addresses = {at: self._addresses_of(node) for at, node in enumerate(topology.nodes) if _is_serving(node)}
-        serving = {at: best for at, (best, *_) in node_addresses.items()}
+        node_addresses = {
+            position: self._addresses_of(node) for position, node in enumerate(topology.nodes) if _is_serving(node)
+        }
+        serving = {position: best for position, (best, *_) in node_addresses.items()}
         has_newer_epoch = topology.epoch > self._epoch
         is_up_to_date = has_newer_epoch or all(partition.term >= state.term for state, partition in partitions)
         # The dictionaries are copied before a loop, because a call in a signal handler may change them.
         if is_up_to_date:
             self._set_addresses(tuple(dict.fromkeys((*self._endpoints, *serving.values()))))
             self.nodes = {
-                address: KnownNode(self.cluster_id, topology.nodes[at].id, topology.nodes[at].http_address)
-                for at, address in serving.items()
+                address: KnownNode(self.cluster_id, topology.nodes[position].id, topology.nodes[position].http_address)
+                for position, address in serving.items()
             }
             self.watched_nodes = () if has_fixed_attempts(self._config) else self.nodes
             self._alternatives = {each[0]: each[1] for each in node_addresses.values() if len(each) > 1}
             kept = {*self._addresses, *self._alternatives.values()}
-            self._backoffs = {at: backoff for at, backoff in self._backoffs.copy().items() if at in kept}
+            self._backoffs = {each: backoff for each, backoff in self._backoffs.copy().items() if each in kept}
             self._unresponsive = {
-                serving.get(at, node.grpc_address)
-                for at, node in enumerate(topology.nodes)
+                serving.get(position, node.grpc_address)
+                for position, node in enumerate(topology.nodes)
                 if node.liveness in UNRESPONSIVE
             }
         # A log time shows that `source` has just reached that leader, which is then no longer avoided for lack of a
         # quorum. That is no evidence about `source` itself.
-        reached = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
+        reached_leaders = {serving.get(partition.leader) for partition in topology.partitions if partition.log_time_ms}
         self._without_quorum_until = {
             address: until
             for address, until in self._without_quorum_until.copy().items()
-            if now < until and (address == source or address not in reached)
+            if now < until and (address == source or address not in reached_leaders)
         }
         self._epoch = topology.epoch
         self._updated_at, self._is_outdated = now, False
@@ -290,7 +292,7 @@ class Routing:
             elif partition.term > state.term or is_gone:  # the old leader is not even a good guess
                 state.leader, state.term = None, partition.term
             if is_up_to_date:
-                state.replicas = [serving[at] for at in partition.replicas if at in serving]
+                state.replicas = [serving[position] for position in partition.replicas if position in serving]
             # A node that is not the leader may report the same old log time again and again. Only a newer one is fresh.
             if partition.log_time_ms > state.log_time_ms:
                 state.log_time_ms, state.observed_at = partition.log_time_ms, now

@@ -101,7 +101,7 @@ def is_aggregated(spec: QuerySpec, topology: Topology, token: bytes, checksum: b
     if spec.source.index or spec.test.filter is None:
         return False
     if token:
-        return _is_begun(page_token.decode_position(token, checksum))
+        return _is_struct(page_token.decode_position(token, checksum))
     return topology.feature_level >= SCAN_COUNTS_LEVEL
 
 
@@ -139,7 +139,7 @@ async def count_page(
     groups, after = selection.plan.groups, b""
     if token:
         position = page_token.decode_position(token, checksum)
-        if (spec.source.index or spec.source.all_indexes) and _is_begun(position):
+        if (spec.source.index or spec.source.all_indexes) and _is_struct(position):
             return await _continued(
                 scatter_gather, selection, spec, context, position_in(token, checksum, Begun), checksum
             )
@@ -199,13 +199,13 @@ async def visible_count(
         whole.missing += found.gathered.missing
         if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or scatter_gather.router.clock.now() >= stop_at:
             break
-    if token and _is_begun(page_token.decode_position(token, checksum)):
+    if token and _is_struct(page_token.decode_position(token, checksum)):
         begun = position_in(token, checksum, Begun)
         token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
     return QueryResult(gathered=whole, count=total, values=values, count_token=token, is_inexact=has_inexact)
 
 
-def _is_begun(position: bytes) -> bool:
+def _is_struct(position: bytes) -> bool:
     """Whether a position is a `Begun` or a `Progress`. Unlike those, a plain position begins with a zero byte."""
     return position[0] != 0
 
