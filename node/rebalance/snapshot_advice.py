@@ -50,7 +50,7 @@ REQUEST_S_MAX = 1.0
 
 
 class Lag(NamedTuple):
-    """The bytes of log that a replica lacks, and the size of a snapshot. Despite its name, that is uncompressed."""
+    """The log that a replica lacks, and the size of its snapshot. Despite its name, `disk_bytes` is uncompressed."""
 
     log_bytes: int
     disk_bytes: int
