@@ -8,6 +8,8 @@ must keep working, so a query has three fallbacks, in this order:
 1. When the query is created, `ModelSource` finds the translation to which its page token belongs.
 2. For the first request, `run_planned` finds a filter that an index serves.
 3. For each of those filters, `PlannedPages` finds an order that the nodes accept.
+
+*Planned* in these names marks a call that names no index. This is all client code, and no part of the nodes' planner.
 """
 
 import time
@@ -102,11 +104,12 @@ class ModelSource(QuerySource):
         selection = PlannedSelection(keys=keys, given=filter, order_by=order_by, may_scan=may_scan)
         query = partial(stored_query, collection.client, **options)
         criteria = selection.criteria()
+        # The first of these translations that accepts the page token is used.
         candidates = open_filtered(
             selection.filter,
-            lambda: query(**criteria),
-            lambda: query(**selection.criteria_with_scan()),
-            lambda: query(**selection.earlier_criteria()),
+            lambda: query(**criteria),  # the present one
+            lambda: query(**selection.criteria_with_scan()),  # of a call with `allow_scan`, or of version 0.4.0
+            lambda: query(**selection.earlier_criteria()),  # of version 0.3.0
         )
         self._stored = stored = source_of(candidates)
         self._collection = collection
