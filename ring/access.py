@@ -127,6 +127,7 @@ class Role:
 
     @property
     def has_limits(self) -> bool:
+        """Whether the role limits the requests or the written bytes of its users."""
         return bool(self.requests_per_s_max or self.written_bytes_per_s_max)
 
 
