@@ -177,7 +177,7 @@ async def test_options_name_the_parents_of_a_descending_field_without_its_sign()
     fields = ("-trip.end:datetime:zone=UTC:trip.was=journey",)
     async with client_of(1) as client:
         await store(
-            client, {"1": {"trip": {"end": "2026-01-01T00:00:00"}}, "2": {"timing": {"end": "2026-01-02T00:00:00"}}}
+            client, {"1": {"trip": {"end": "2026-01-01T00:00:00"}}, "2": {"journey": {"end": "2026-01-02T00:00:00"}}}
         )
         for declare in (client.create_index, client.rebuild_index):
             assert (await declare("i", fields=fields)).fields == fields

@@ -74,7 +74,7 @@ def test_a_node_starts_without_it() -> None:
     code = "import sys, ringhold.node.process.servers; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True).stdout
     loaded = {name.rpartition(".")[2] for name in modules.split() if "jinja2" in name or ".console." in name}
-    assert loaded == {"context", "front"}
+    assert loaded == {"context", "on_demand"}
 
 
 def test_each_problem_has_advice() -> None:
