@@ -670,7 +670,7 @@ class Explanation:
 
     `hash` is the 64-bit XXH3 hash of the key. `replicas` and `leader` are names of nodes; the first replica is the
     preferred leader, and `leader` is None if it is unknown. If `exists` is false, the fields after it are empty.
-    `indexes` has the explicit entries and those of declared indexes.
+    `indexes` lists both explicit and declared index entries.
     """
 
     key: bytes
