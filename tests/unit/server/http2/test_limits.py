@@ -2,6 +2,7 @@
 
 import asyncio
 import gzip
+import tracemalloc
 import zlib
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -38,7 +39,7 @@ from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http2 import connection
 from ringhold.node.server.http2.call import CALL_BYTES
 from ringhold.node.server.http2.config import Http2Config
-from ringhold.node.server.http2.server import Http2Server
+from ringhold.node.server.http2.server import Http2Server, wait_until
 from ringhold.node.server.methods import KV, METHODS
 
 GET, ECHO, ECHO_ALL = f"/{KV}/Get", f"/{SERVICE}/Echo", f"/{SERVICE}/EchoAll"
@@ -56,6 +57,10 @@ async def metadata_of(_, context):
     return repr([each for each in context.invocation_metadata() if each[0].startswith("x-")]).encode()
 
 
+async def large(_request, _context):
+    return bytes(2 * MIB)
+
+
 @asynccontextmanager
 async def server_with(limits=None, **settings):
     """Afterwards nothing may remain counted."""
@@ -64,7 +69,7 @@ async def server_with(limits=None, **settings):
         dispatcher_of({METHODS[GET[1:]]: repeat_key}, limits=limits or Limits()),
     )
     server.add_generic_rpc_handlers(client_services(dispatcher))
-    add_service(server, unary={"Echo": echo, "Metadata": metadata_of}, stream={"EchoAll": echo_all})
+    add_service(server, unary={"Echo": echo, "Metadata": metadata_of, "Large": large}, stream={"EchoAll": echo_all})
     health = await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -168,6 +173,23 @@ async def test_a_response_that_is_never_read_is_cancelled():
         client.message(1, REQUEST)
         assert (await client.frame_of(RST_STREAM)).payload == CANCEL
         assert served.counters.unread_answers.bytes == 0
+
+
+async def test_a_closed_connection_frees_its_unread_responses_at_once():
+    """They no longer count, so they must not wait for the garbage collector to break a reference cycle."""
+    async with server_with() as served, AsyncExitStack() as stack:
+        connections = served.server.state.connections
+        async with http_connection(served.port, CLOSED_WINDOWS) as client:
+            tracemalloc.start()
+            stack.callback(tracemalloc.stop)
+            client.call(1, f"/{SERVICE}/Large")
+            client.message(1, b"")
+            await client.frame_of(HEADERS)
+            assert tracemalloc.get_traced_memory()[0] > MIB
+            (_still_referenced,) = connections
+            client.disconnect()
+        await wait_until(lambda: not connections)
+        assert tracemalloc.get_traced_memory()[0] < MIB
 
 
 async def test_small_unread_responses_make_the_node_refuse_further_requests():
