@@ -70,9 +70,9 @@ class Reason(StrEnum):
     INDEX_NOT_READY = "INDEX_NOT_READY"
     """The declared index is being built or dropped, or its build has failed; wait, or check its state."""
     REQUEST_ID_EMPTY = "REQUEST_ID_EMPTY"
-    """A Resolve has no request id; pass the id of the original write."""
+    """A Resolve has no request ID; pass the ID of the original write."""
     REQUEST_ID_TOO_LARGE = "REQUEST_ID_TOO_LARGE"
-    """The request id has `size` bytes, more than `limit`; use a shorter one."""
+    """The request ID has `size` bytes, more than `limit`; use a shorter one."""
     ANCHOR_INVALID = "ANCHOR_INVALID"
     """The anchor is missing or too far ahead of the partition's log time; pass the original write's anchor."""
     BATCH_TOO_LARGE = "BATCH_TOO_LARGE"
@@ -108,9 +108,9 @@ class Reason(StrEnum):
     TOO_MANY_EXAMINED = "TOO_MANY_EXAMINED"
     """A node of an earlier release has found too few entries that meet the further conditions; upgrade it."""
     REQUEST_ID_REUSED = "REQUEST_ID_REUSED"
-    """The request id was used for another mutation, and this one was not applied; give each mutation its own id."""
+    """The request ID was used for another mutation, and this one was not applied; give each mutation its own ID."""
     REQUEST_ABORTED = "REQUEST_ABORTED"
-    """A Resolve has aborted the request, so it is never applied; retry with a new request id."""
+    """A Resolve has aborted the request, so it is never applied; retry with a new request ID."""
     REQUEST_EXPIRED = "REQUEST_EXPIRED"
     """The anchor is too old, and this attempt was not applied; read the record to learn whether an earlier one was."""
     CONDITION_INVALID = "CONDITION_INVALID"
@@ -118,7 +118,7 @@ class Reason(StrEnum):
     TTL_INVALID = "TTL_INVALID"
     """The TTL is not above 0, or is longer than 100 years; correct it, or omit it."""
     TRANSACTION_INVALID = "TRANSACTION_INVALID"
-    """The transaction is empty or too large, or an operation is empty, stale or has a request id; correct it."""
+    """The transaction is empty or too large, or an operation is empty, stale or has a request ID; correct it."""
     TRANSACTION_CONFLICT = "TRANSACTION_CONFLICT"
     """All `runs` conflicted and none committed, but any write outside `txn` ran each time; retry, or read less."""
     CROSS_PARTITION = "CROSS_PARTITION"
@@ -194,9 +194,9 @@ class Reason(StrEnum):
     NO_ANSWER = "NO_ANSWER"
     """One attempt had no response in time; the Python client retries it, and does not raise this reason."""
     CONNECTION_LOST = "CONNECTION_LOST"
-    """The connection was lost after the request was sent; the Python client retries with the same request id."""
+    """The connection was lost after the request was sent; the Python client retries with the same request ID."""
     UNKNOWN = "UNKNOWN"
-    """The node failed to process the request, which may have been applied; retry with the same request id."""
+    """The node failed to process the request, which may have been applied; retry with the same request ID."""
     INCOMPLETE = "INCOMPLETE"
     """The partitions in `missing` did not answer, or a range is deleted only in part; repeat the request."""
     OVERLOADED = "OVERLOADED"
@@ -329,7 +329,7 @@ class QuotaExceeded(Conflict):
 
 
 class ReadOnly(RingholdError):
-    """The cluster is frozen or a standby. The write was not applied, and never will be under its request id.
+    """The cluster is frozen or a standby. The write was not applied, and never will be under its request ID.
 
     A delete of many records has deleted some if the cluster froze meanwhile.
     """

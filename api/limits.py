@@ -37,7 +37,7 @@ class Limits:
     index_value_bytes_max: int = limit(1 * KIB)
     """Size of the value of an index entry."""
     request_id_bytes_max: int = limit(64)
-    """Size of a request id."""
+    """Size of a request ID."""
     batch_operations_max: int = limit(1_000)
     """Operations in a batch."""
     batch_bytes_max: int = limit(3 * MIB)

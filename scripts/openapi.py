@@ -22,7 +22,7 @@ REFERENCE = "#/components/schemas/{name}"
 BYTES = {"type": "string", "format": "binary"}
 ANSWER_HEADERS = {
     "ETag": "The version of the record, in quotes.",
-    parameters.ANCHOR: "The anchor for the next write to this key with a request id. Also sent with 404 and 412.",
+    parameters.ANCHOR: "The anchor for the next write to this key with a request ID. Also sent with 404 and 412.",
     parameters.CREATE_VERSION: "The version with which the record was created.",
     parameters.TTL: "The time until the record expires, such as 1500ms.",
     parameters.INDEX: "Index entries: NAME=VALUE, percent-encoded. Or `omitted`: see index_headers.",

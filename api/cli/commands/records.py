@@ -335,7 +335,7 @@ def touch_view(key: bytes, version: int, ttl: "Duration | None") -> OutputView:
 def resolve_outcome(
     options: ClientOptions,
     key: Key,
-    request_id: Annotated[str, option("--request-id HEX", "The request id in the error message.")],
+    request_id: Annotated[str, option("--request-id HEX", "The request ID in the error message.")],
     anchor: Annotated[int, option("--anchor N", "The anchor in the error message.", min=1)],
 ) -> None:
     """Find out whether a write with an unknown outcome was applied.

@@ -88,7 +88,7 @@ async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
     """Execute operations that succeed or fail independently.
 
     The status is 200 even if operations fail; their results then have an `error`. A write can have one of `if_absent`,
-    `if_present` and `if_version`. With a request id, each write needs the `anchor` of an earlier result.
+    `if_present` and `if_version`. With a request ID, each write needs the `anchor` of an earlier result.
     """
     body = await json_body(call, BatchJson)
     call.limits.check_batch_length(len(body.operations))

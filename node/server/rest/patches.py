@@ -81,7 +81,7 @@ class PatchedFirstJson(models.AnswerModel, kw_only=True):
 async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFirstJson:
     """Patch the first record that matches a filter, and return it.
 
-    With a request id and an anchor, a repeated request returns the same record, and patches no other. Use the anchor
+    With a request ID and an anchor, a repeated request returns the same record, and patches no other. Use the anchor
     from an earlier response for the same prefix and hash tag. With `skip_locked`, concurrent requests patch different
     matches instead of waiting for each other.
     """

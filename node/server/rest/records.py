@@ -188,7 +188,7 @@ def request_id_of(text: str) -> bytes:
 
 
 def anchor_missing(where: str) -> InvalidRequest:
-    """The error for a request id without an anchor. Without one, a retry after five minutes could be applied twice."""
+    """The error for a request ID without an anchor. Without one, a retry after five minutes could be applied twice."""
     message = f"with {REQUEST_ID}, {where} is required. Take it from an earlier answer for the key, even a 404"
     return InvalidRequest(Reason.ANCHOR_INVALID, message)
 
