@@ -62,8 +62,8 @@ HEADLINE_ROWS = {
     "Get, Python client": ("comparison", CLIENT_ROWS["get_64"][0]),
     "Set, plain gRPC": ("gateway", gateway.ROWS["set"].title),
     "Set, Python client": ("comparison", CLIENT_ROWS["set_64"][0]),
-    "Index lookup, plain gRPC": ("gateway", gateway.ROWS["index"].title),
-    "Index lookup, Python client": ("lookups", lookups.ROWS["equality_16"][0]),
+    "Index lookup of keys, plain gRPC": ("gateway", gateway.ROWS["index"].title),
+    "Query for whole records, Python client": ("lookups", lookups.ROWS["equality_16"][0]),
 }
 """The README's rows, each with the section and the row of the page that it repeats."""
 

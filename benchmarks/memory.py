@@ -107,7 +107,7 @@ class Loads:
             "all of these at once": self.mix,
             "128 streams with an unfinished request of 15 MB": self.leave_unfinished,
             "15,000 idle connections": self.connect,
-            "Sets while a node is stopped, then its snapshots": self.stop_a_node,
+            "Sets while a node is stopped, then its catch-up": self.stop_a_node,
             "a batch of 1,000 Touches of 1 MB": self.touch,
         }
 
@@ -200,12 +200,10 @@ class Loads:
         process.send_signal(signal.SIGSTOP)
         try:
             await self.call(SETS, nodes=2)
-            await self.fill(RECORDS // 3)  # more than the logs keep
+            await self.fill(RECORDS // 3)
         finally:
             process.send_signal(signal.SIGCONT)
         await self.call(SETS, nodes=2)
-        await self.settle()
-        self.results["snapshots"] = await self._sum_of("ringhold_snapshots_installed")
 
     async def settle(self) -> None:
         """Wait for the work that a load has left, which belongs to its peak."""
