@@ -29,7 +29,7 @@ from .contestants import (
 from .program import LOADERS, Task
 from .records import PAGE, PER_CITY
 
-RECORDS = 120_000
+RECORDS = 210_000
 """A third of them takes the fastest system two seconds to load."""
 OTHERS = ("etcd", "mongodb", "postgresql")
 SYSTEMS = ("rocksdb", "sqlite", *OTHERS)
