@@ -59,6 +59,13 @@ def keep_freed_memory(bytes_max: int) -> None:
         library.mallopt(M_TRIM_THRESHOLD, bytes_max)
 
 
+def drop_tracebacks(error: BaseException | None) -> None:
+    """Free the frames of an expected error and its causes, for those that clients can cause faster than reclaiming."""
+    while error is not None:
+        error.__traceback__ = None
+        error = error.__cause__
+
+
 def reclaim() -> None:
     gc.collect()
     if library := glibc():

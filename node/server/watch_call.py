@@ -5,9 +5,10 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeAlias
 
-from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
+from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason, RingholdError
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...ring.access import Permissions, Right
+from ..runtime.reclaiming import drop_tracebacks
 from ..runtime.slices import ITEM_WORK, Slice
 from ..watch.streams import WatchStream
 from .access.rights import keep_allowed
@@ -60,7 +61,14 @@ class WatchCall:
                 while self._stream.watchers or not receiving.done():
                     await self._send(await self._stream.next_response(None if self._sees_all else self._hide))
         except ExceptionGroup as errors:
+            # The task group leaves its errors in reference cycles, and their frames have the last response.
+            if isinstance(errors.exceptions[0], RingholdError | ConnectionError):
+                drop_tracebacks(errors.exceptions[0])
+                drop_tracebacks(errors)
             raise errors.exceptions[0] from None
+        except asyncio.CancelledError as error:
+            drop_tracebacks(error)
+            raise
 
     async def _receive(self, requests: AsyncIterator[bytes | WatchRequest]) -> None:
         """Add and cancel watches. No request is read while a refusal waits to be sent, so refusals need no queue."""

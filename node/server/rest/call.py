@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from ....api.errors import Reason, RingholdError, error_for
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ...runtime.reclaiming import drop_tracebacks
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
@@ -107,6 +108,7 @@ class RestCall:
         except TimeoutError as error:
             raise error_for(Reason.BODY_TIMED_OUT, f"the body did not arrive within {self.timeout_s:g} s") from error
         except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+            drop_tracebacks(error)  # the request keeps it, and so this frame with the body
             raise malformed("the body is incomplete, or its chunks are not valid") from error
         return bytes(body)
 
@@ -114,9 +116,12 @@ class RestCall:
         """Send a large answer. Until it has left, it counts against the caller's share of the memory."""
         self.held = self._dispatcher.hold(size, self.caller)
         try:
-            with suppress(ConnectionError):  # aiohttp gets it again when it ends the request
-                await response.prepare(self.request)
-                await response.write_eof()
+            await response.prepare(self.request)
+            await response.write_eof()
+        except ConnectionError as error:  # aiohttp gets it again when it ends the request
+            drop_tracebacks(error)
+            if isinstance(response, web.Response):
+                response.body = None  # it stops counting now, but a reference cycle keeps the response
         finally:
             self.release()
 

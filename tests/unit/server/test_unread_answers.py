@@ -7,6 +7,8 @@ import pytest
 from support.call_server import SERVICE, CallServer, call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 from support.raw_http2 import UnreadingClient
+from support.retained_memory import retained_bytes
+from support.virtual_time import eventually
 
 from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
@@ -118,7 +120,8 @@ async def test_a_batch_without_room_for_its_answer(kind: str, error: type[Except
 class EndlessWatch:
     """Replaces `Watches` and its stream. There is always a large response."""
 
-    def __init__(self) -> None:
+    def __init__(self, response_bytes: int = 100 * KIB) -> None:
+        self._response_bytes = response_bytes
         self.watchers = {0: SimpleNamespace(selection=WatchSelection("prefix", b""))}
         self.responses = 0
 
@@ -133,7 +136,7 @@ class EndlessWatch:
 
     async def next_response(self, _hide: object) -> kv_pb2.WatchResponse:
         self.responses += 1
-        return kv_pb2.WatchResponse(token=bytes(100 * KIB))
+        return kv_pb2.WatchResponse(token=bytes(self._response_bytes))
 
 
 @pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
@@ -158,3 +161,18 @@ async def test_a_watch_that_is_not_read_is_ended(
             assert not stream.watchers
             assert served.calls.counters.unread_answers.bytes > 100 * KIB
         await poll_until(is_freed)
+
+
+@pytest.mark.parametrize("unread_s_max", [0.05, 60], ids=["ended", "cancelled"])
+async def test_the_last_response_of_a_watch_is_freed_at_once(
+    unread_s_max: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It no longer counts, so it must not wait for the garbage collector."""
+    monkeypatch.setattr(watch_call, "WATCH_UNREAD_S_MAX", unread_s_max)
+    stream = EndlessWatch(MIB)
+    async with call_server(LargeAnswers().answer, watches=stream) as served:
+        with retained_bytes() as retained:
+            with UnreadingClient(served.address, window_bytes=0) as client:
+                client.ask(f"/{SERVICE}/Watch", b"", 1)
+                await eventually(lambda: retained() > MIB and (unread_s_max == 60 or not stream.watchers))
+            await eventually(lambda: not served.calls.counters.in_flight and retained() < MIB)

@@ -2,7 +2,6 @@
 
 import asyncio
 import gzip
-import tracemalloc
 import zlib
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -31,6 +30,7 @@ from support.http2 import (
     prefix,
 )
 from support.polling import poll_until
+from support.retained_memory import retained_bytes
 
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -177,19 +177,16 @@ async def test_a_response_that_is_never_read_is_cancelled():
 
 async def test_a_closed_connection_frees_its_unread_responses_at_once():
     """They no longer count, so they must not wait for the garbage collector to break a reference cycle."""
-    async with server_with() as served, AsyncExitStack() as stack:
-        connections = served.server.state.connections
-        async with http_connection(served.port, CLOSED_WINDOWS) as client:
-            tracemalloc.start()
-            stack.callback(tracemalloc.stop)
+    async with server_with() as served, http_connection(served.port, CLOSED_WINDOWS) as client:
+        with retained_bytes() as retained:
             client.call(1, f"/{SERVICE}/Large")
             client.message(1, b"")
             await client.frame_of(HEADERS)
-            assert tracemalloc.get_traced_memory()[0] > MIB
-            (_still_referenced,) = connections
+            assert retained() > MIB
+            (_still_referenced,) = connections = served.server.state.connections
             client.disconnect()
-        await wait_until(lambda: not connections)
-        assert tracemalloc.get_traced_memory()[0] < MIB
+            await wait_until(lambda: not connections)
+            assert retained() < MIB
 
 
 async def test_small_unread_responses_make_the_node_refuse_further_requests():

@@ -6,6 +6,7 @@ from hashlib import sha256
 
 import pytest
 from support.rest import ALLOWED_HOST, ALLOWED_ORIGIN, request_bytes, rest_node
+from support.retained_memory import retained_bytes
 from support.virtual_time import eventually
 
 from ringhold.api.errors import CLASS_BY_REASON, error_for
@@ -171,6 +172,30 @@ async def test_an_answer_that_is_not_read_ends_its_connection(monkeypatch: pytes
         await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
         await eventually(lambda: node.is_idle)
         assert node.calls.counters.finished["ringhold.v1.KV/Get", "OK"] < 10
+
+
+async def test_the_body_of_a_client_that_has_gone_is_freed_at_once() -> None:
+    """It no longer counts, so it must not wait for the garbage collector (P12)."""
+    async with rest_node() as node:
+        with retained_bytes() as retained:
+            async with node.connect() as client:
+                client.send("PUT /v1/kv/k", None, [f"Content-Length: {MIB}"])
+                client.writer.write(bytes(MIB - 1))
+                await eventually(lambda: not client.writer.transport.get_write_buffer_size() and retained() > MIB)
+            await eventually(lambda: node.is_idle and retained() < MIB // 2)
+
+
+async def test_the_answer_to_a_client_that_has_gone_is_freed_at_once() -> None:
+    async with rest_node() as node:
+        await node.ask("PUT /v1/kv/k", bytes(MIB))
+        with retained_bytes() as retained:
+            async with node.connect() as client:
+                client.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * KIB)
+                client.writer.transport.pause_reading()  # type: ignore[attr-defined]
+                for _ in range(10):
+                    client.send("GET /v1/kv/k?output=json")
+                await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
+            await eventually(lambda: node.is_idle and retained() < 2 * MIB)
 
 
 @pytest.mark.long
