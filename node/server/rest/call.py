@@ -118,7 +118,7 @@ class RestCall:
         try:
             await response.prepare(self.request)
             await response.write_eof()
-        except ConnectionError as error:  # aiohttp gets it again when it ends the request
+        except ConnectionError as error:  # the client has gone
             drop_tracebacks(error)
             if isinstance(response, web.Response):
                 response.body = None  # it stops counting now, but a reference cycle keeps the response
