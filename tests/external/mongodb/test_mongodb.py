@@ -102,6 +102,7 @@ def comparable(value):
     return str(value) + " (a bool)" if isinstance(value, bool) else value
 
 
+@pytest.mark.filterwarnings("ignore:count.. scans all records")  # some documents have [] or NaN
 def test_filters(views, mongodb, random):
     """Each record comes once, whatever the size of the pages."""
     selective = by_index = 0
