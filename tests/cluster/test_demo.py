@@ -33,7 +33,9 @@ def test_demo_in_ci() -> None:
         check=False,
     )
     output = ended.stdout.decode()
-    assert (ended.returncode, ended.stderr) == (0, b""), ended.stderr
+    # A busy machine makes the nodes report their slow start.
+    errors = [line for line in ended.stderr.splitlines() if b"| still starting after" not in line]
+    assert (ended.returncode, errors) == (0, []), ended.stderr
     assert "time zones imported" in output
     assert "console at http://127.0.0.1:" in output
     for number in (1, 2, 3):
