@@ -85,16 +85,20 @@ async def send_events(
 
     async def write(page: kv_pb2.WatchResponse) -> None:
         nonlocal last_token
-        event = b":\n" if page.token == last_token else b"id: %s\n" % token_text(page.token).encode()
-        if page.changes:
-            changes = await in_slices(convert, page.changes)
-            event += b"data: %s\n" % msgspec.json.encode(changes)
+        event = await encode_event(page, last_token, convert)
         if (is_head or duration_s is not None) and not stream.prepared:
             end.reschedule(asyncio.get_running_loop().time() + (0 if is_head else duration_s or 0))
         last_token = page.token
         await stream.prepare(call.request)
-        if not is_head:
-            await stream.write(event + b"\n")
+        if is_head:
+            return
+        # An interrupted write would leave the event in memory without counting it.
+        ends_at = end.when()
+        end.reschedule(None)
+        # The watch counts the size of the page, but its JSON can be six times as large.
+        with call.holding(len(event) - page.ByteSize()):
+            await stream.write(event)
+        end.reschedule(ends_at)
 
     try:
         async with end:
@@ -108,6 +112,17 @@ async def send_events(
     except TimeoutError:
         assert end.expired()
     return stream
+
+
+async def encode_event(
+    page: kv_pb2.WatchResponse, last_token: bytes, convert: Callable[[kv_pb2.Change], object]
+) -> bytes:
+    """A page as an event. It is only a comment if the page has neither changes nor a new position."""
+    first_line = b":" if page.token == last_token else b"id: %s" % token_text(page.token).encode()
+    if not page.changes:
+        return first_line + b"\n\n"
+    changes = await in_slices(convert, page.changes)
+    return b"%s\ndata: %s\n\n" % (first_line, msgspec.json.encode(changes))
 
 
 def watch_request(given: WatchParameters) -> kv_pb2.WatchRequest:

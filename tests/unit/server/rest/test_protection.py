@@ -2,6 +2,7 @@
 
 import json
 import socket
+from contextlib import AsyncExitStack
 from hashlib import sha256
 
 import pytest
@@ -196,6 +197,66 @@ async def test_the_answer_to_a_client_that_has_gone_is_freed_at_once() -> None:
                     client.send("GET /v1/kv/k?output=json")
                 await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
             await eventually(lambda: node.is_idle and retained() < 2 * MIB)
+
+
+async def begin_watch(client, query=""):
+    """Returns the position at which the watch has begun."""
+    client.send(f"GET /v1/watch{query}")
+    assert (await client.answer()).status == 200
+    return (await client.event())["id"]
+
+
+async def next_changes(client):
+    while "data" not in (event := await client.event()):
+        pass
+    assert "event" not in event, event
+    return json.loads(event["data"])
+
+
+async def test_an_event_that_is_not_read_counts_in_the_size_of_its_json() -> None:
+    """When its client has gone, the memory is free at once (P12)."""
+    async with rest_node() as node:
+        async with node.connect() as client:
+            position = await begin_watch(client)
+        await node.ask("PUT /v1/kv/k", bytes(MIB))
+        with retained_bytes() as retained:
+            async with node.connect() as client:
+                client.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * KIB)
+                client.writer.transport.pause_reading()
+                client.send(f"GET /v1/watch?after={position}")
+                await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
+            await eventually(lambda: node.is_idle and retained() < 5 * MIB)
+
+
+@pytest.mark.long
+async def test_the_duration_of_a_watch_waits_for_an_unread_event() -> None:
+    """The event counts until it is read. Then the stream ends properly."""
+    async with rest_node() as node, node.connect() as client, node.connect() as clock:
+        await begin_watch(client, "?duration=2s")
+        client.writer.transport.pause_reading()
+        await node.ask("PUT /v1/kv/k", bytes(MIB))
+        await begin_watch(clock, "?duration=2s&key=other")
+        while await clock.event():
+            pass
+        assert node.calls.counters.unread_answers.bytes > 6 * MIB
+        client.writer.transport.resume_reading()
+        assert [change["key"] for change in await next_changes(client)] == ["k"]
+        while event := await client.event():
+            assert "data" not in event
+        await eventually(lambda: node.is_idle)
+
+
+@pytest.mark.long
+async def test_watchers_that_read_get_more_json_than_their_client_may_leave_unread() -> None:
+    """Each event stops counting when it has left, not only when the next one has."""
+    async with rest_node(limits=Limits(unread_answer_bytes_max=48 * MIB)) as node, AsyncExitStack() as connections:
+        watchers = [await connections.enter_async_context(node.connect()) for _ in range(3)]
+        for watcher in watchers:
+            await begin_watch(watcher)
+        for key in ("a", "b", "c"):
+            assert (await node.ask(f"PUT /v1/kv/{key}", bytes(MIB))).status == 200
+            for watcher in watchers:
+                assert [change["key"] for change in await next_changes(watcher)] == [key]
 
 
 @pytest.mark.long
