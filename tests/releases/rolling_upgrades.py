@@ -6,12 +6,14 @@ from ringhold import Client, InvalidRequest, Unsupported
 
 
 def replace_nodes(cluster, release):
-    """Upgrades three nodes, one of which goes back to `release` in between. Yields after each restart."""
+    """Upgrades three nodes, one of which goes back to `release` in between.
+
+    After each restart, yields the release that was stopped, or None for this one, and the times of its stop.
+    """
     first, second, third = cluster.nodes
     for node, version in ((first, None), (second, None), (first, release), (third, None), (first, None)):
-        node.release = version
-        cluster.restart(node)
-        yield
+        stopped, node.release = node.release, version
+        yield stopped, cluster.restart(node)
 
 
 def run_command(cluster, *arguments):

@@ -17,6 +17,9 @@ pytestmark = pytest.mark.long
 TESTS = Path(__file__).parents[1]
 PLAIN_STUBS = [sys.executable, str(TESTS / "cluster" / "programs" / "plain_stubs.py"), guide_block("python")]
 PAUSE_MS = 200
+CANCELLED = 1
+ARRIVAL_S_MAX = 2.0
+"""How long a call takes to reach the handlers of a node on a busy machine."""
 
 
 def start(name, command, cluster, folder):
@@ -30,9 +33,14 @@ def wait_for_calls(stock, earlier):
     wait_until(lambda: any(call.began >= since for call in earlier.calls()), "the client of 0.6.0 makes calls")
 
 
+def is_cancelled_by(call, stops):
+    """The gRPC server of 0.6.0 cancels the calls that it has received but not begun when it stops."""
+    return call.code == CANCELLED and any(began - ARRIVAL_S_MAX <= call.began <= ended for began, ended in stops)
+
+
 @pytest.mark.timeout(900)
 def test_nodes_of_0_6_are_upgraded_one_by_one_and_can_go_back(tmp_path):
-    """No call of any client fails, the current client's history is linearizable, and the replicas stay equal."""
+    """No call fails, but for the exception in upgrade.md. The history is linearizable, and the replicas stay equal."""
     variables = [f"{name}={value}" for name, value in FORMAT_7.environment.items()]
     earlier_client = ["env", *variables, sys.executable, "-P", str(TESTS / "releases" / "load_program.py")]
     with (
@@ -45,8 +53,12 @@ def test_nodes_of_0_6_are_upgraded_one_by_one_and_can_go_back(tmp_path):
         processes.callback(earlier.kill)
 
         wait_for_calls(stock, earlier)
-        for _ in replace_nodes(cluster, FORMAT_7):
+        stops_of_0_6 = []
+        for release, stop in replace_nodes(cluster, FORMAT_7):
+            if release == FORMAT_7:
+                stops_of_0_6.append(stop)
             wait_for_calls(stock, earlier)
         run_command(cluster, "cluster", "upgrade")
         run_command(cluster, "scrub", "--all")
-        assert summarize({each.name: each.finish() for each in (stock, earlier)}) == {}
+        stock_calls = [call for call in stock.finish() if not is_cancelled_by(call, stops_of_0_6)]
+        assert summarize({stock.name: stock_calls, earlier.name: earlier.finish()}) == {}

@@ -122,12 +122,18 @@ class ChangingCluster:
         node.start()
         wait_until(lambda: self._state_of(node.name)[0] != former, f"a new {node.name} has joined", SETTLE_TIMEOUT_S)
 
-    def restart(self, node: NodeProcess) -> None:
-        """Stop a node by SIGTERM, continue the load without it, and start it again."""
+    def restart(self, node: NodeProcess) -> tuple[float, float]:
+        """Stop a node by SIGTERM, continue the load without it, and start it again.
+
+        Returns the Unix times at which the stop began and ended.
+        """
+        began = time.time()
         assert node.terminate() == 0
+        ended = time.time()
         self.wait_for_load()
         node.start()
         self.wait_until_settled()
+        return began, ended
 
     def crash(self, node: NodeProcess) -> None:
         """Kill a node while replicas move, continue the load without it, and start it again."""
