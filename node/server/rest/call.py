@@ -88,6 +88,19 @@ class RestCall:
             self.held = call.forget_unsent
             await call.run(requests(), write, encoded=False)
 
+    async def write_event(self, stream: web.StreamResponse, event: bytes, page: WatchResponse) -> None:
+        """Send a response of `watch`. The watch counts its protobuf size, but its JSON can be six times as large.
+
+        The rest counts here, without a check: the watch has just passed one, and now its own page would count.
+        """
+        size = len(event) - page.ByteSize()
+        release = self._dispatcher.hold(size, self.caller) if size > SMALL_ANSWER_BYTES_MAX else None
+        try:
+            await stream.write(event)
+        finally:
+            if release is not None:
+                release()
+
     async def receive(self, reason: Reason, what: str, bytes_max: int) -> bytes:
         """Read the body. Until a method is called, it counts like an unread answer. Raises RingholdError."""
         request = self.request

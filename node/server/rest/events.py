@@ -95,9 +95,7 @@ async def send_events(
         # An interrupted write would leave the event in memory without counting it.
         ends_at = end.when()
         end.reschedule(None)
-        # The watch counts the size of the page, but its JSON can be six times as large.
-        with call.holding(len(event) - page.ByteSize()):
-            await stream.write(event)
+        await call.write_event(stream, event, page)
         end.reschedule(ends_at)
 
     try:

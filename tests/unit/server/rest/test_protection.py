@@ -206,6 +206,16 @@ async def begin_watch(client, query=""):
     return (await client.event())["id"]
 
 
+async def position_before_large_change(node):
+    """The change has 1 MiB as protobuf, and 6 MiB as JSON."""
+    async with node.connect() as client:
+        position = await begin_watch(client, "?duration=1ms")
+        while await client.event():
+            pass
+    await node.ask("PUT /v1/kv/k", bytes(MIB))
+    return position
+
+
 async def next_changes(client):
     while "data" not in (event := await client.event()):
         pass
@@ -216,9 +226,7 @@ async def next_changes(client):
 async def test_an_event_that_is_not_read_counts_in_the_size_of_its_json() -> None:
     """When its client has gone, the memory is free at once (P12)."""
     async with rest_node() as node:
-        async with node.connect() as client:
-            position = await begin_watch(client)
-        await node.ask("PUT /v1/kv/k", bytes(MIB))
+        position = await position_before_large_change(node)
         with retained_bytes() as retained:
             async with node.connect() as client:
                 client.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * KIB)
@@ -232,14 +240,16 @@ async def test_an_event_that_is_not_read_counts_in_the_size_of_its_json() -> Non
 async def test_the_duration_of_a_watch_waits_for_an_unread_event() -> None:
     """The event counts until it is read. Then the stream ends properly."""
     async with rest_node() as node, node.connect() as client, node.connect() as clock:
-        await begin_watch(client, "?duration=2s")
+        position = await position_before_large_change(node)
         client.writer.transport.pause_reading()
-        await node.ask("PUT /v1/kv/k", bytes(MIB))
-        await begin_watch(clock, "?duration=2s&key=other")
+        client.send(f"GET /v1/watch?after={position}&duration=1ms")
+        await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
+        await begin_watch(clock, "?duration=10ms&key=other")
         while await clock.event():
             pass
         assert node.calls.counters.unread_answers.bytes > 6 * MIB
         client.writer.transport.resume_reading()
+        assert (await client.answer()).status == 200
         assert [change["key"] for change in await next_changes(client)] == ["k"]
         while event := await client.event():
             assert "data" not in event
@@ -257,6 +267,15 @@ async def test_watchers_that_read_get_more_json_than_their_client_may_leave_unre
             assert (await node.ask(f"PUT /v1/kv/{key}", bytes(MIB))).status == 200
             for watcher in watchers:
                 assert [change["key"] for change in await next_changes(watcher)] == [key]
+
+
+@pytest.mark.long
+async def test_a_lone_watcher_gets_an_event_that_exceeds_the_limit() -> None:
+    """Otherwise it would resume before that event for ever."""
+    async with rest_node(limits=Limits(unread_answer_bytes_max=2 * MIB)) as node, node.connect() as client:
+        client.send(f"GET /v1/watch?after={await position_before_large_change(node)}")
+        assert (await client.answer()).status == 200
+        assert [change["key"] for change in await next_changes(client)] == ["k"]
 
 
 @pytest.mark.long
