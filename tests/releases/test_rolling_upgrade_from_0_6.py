@@ -17,7 +17,8 @@ pytestmark = pytest.mark.long
 TESTS = Path(__file__).parents[1]
 PLAIN_STUBS = [sys.executable, str(TESTS / "cluster" / "programs" / "plain_stubs.py"), guide_block("python")]
 PAUSE_MS = 200
-CANCELLED = 1
+CANCELLED_BY_GRPCIO = (1, "CANCELLED")
+"""The code and the message. The server of this release has another message."""
 ARRIVAL_S_MAX = 2.0
 """How long a call takes to reach the handlers of a node on a busy machine."""
 
@@ -35,7 +36,8 @@ def wait_for_calls(stock, earlier):
 
 def is_cancelled_by(call, stops):
     """The gRPC server of 0.6.0 cancels the calls that it has received but not begun when it stops."""
-    return call.code == CANCELLED and any(began - ARRIVAL_S_MAX <= call.began <= ended for began, ended in stops)
+    meets_stop = any(began - ARRIVAL_S_MAX <= call.began <= ended for began, ended in stops)
+    return meets_stop and (call.code, call.message) == CANCELLED_BY_GRPCIO
 
 
 @pytest.mark.timeout(900)
