@@ -1,11 +1,12 @@
 """Fixtures for the tests of commands."""
 
+from math import inf
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from ringhold.api.client._blocking import client, connections, paging, sender
-from ringhold.api.client._core.calls import SendRequest
 
 
 @pytest.fixture
@@ -15,13 +16,12 @@ def _virtual_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
     Otherwise the last attempt may have just milliseconds left, and on a busy machine its timeout replaces the error
     that the test has injected. Not for faults that hang.
     """
-    times, initialize = [connections.now_s()], SendRequest.__init__
+    times, send = [connections.now_s()], connections.BlockingConnections.send
 
-    def with_long_timeout(send: SendRequest, *arguments, **options) -> None:
-        initialize(send, *arguments, **options)
-        send.timeout_s = 60.0
+    def send_with_long_timeout(self, request):
+        return send(self, replace(request, timeout_s=60.0, silence_s=inf))
 
-    monkeypatch.setattr(SendRequest, "__init__", with_long_timeout)
+    monkeypatch.setattr(connections.BlockingConnections, "send", send_with_long_timeout)
     for module in (paging, sender):
         monkeypatch.setattr(module, "time", SimpleNamespace(sleep=times.append))
     for module in (client, connections):
