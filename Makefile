@@ -216,7 +216,8 @@ NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 UPGRADE_TESTS := tests/releases/test_stopped_clusters.py tests/cluster/test_rolling_upgrade.py \
 	tests/cluster/test_upgrade_from_level_2.py tests/releases/test_rolling_upgrade_from_0_3.py \
 	tests/releases/test_rolling_upgrade_from_0_4.py tests/releases/test_rolling_upgrade_from_0_5.py \
-	tests/releases/test_rolling_upgrade_from_0_6.py
+	tests/releases/test_rolling_upgrade_from_0_6.py tests/releases/test_other_clients.py \
+	tests/releases/test_clients_of_0_3.py
 # Hosts x nodes on each.
 LARGE_CLUSTERS := 4x3 8x3
 

@@ -15,6 +15,7 @@ from ringhold.api.client._core.access import AccessList, TokenDescription
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.exhaustive
 def test_mistakes_change_nothing(tmp_path):
     """The example of the help writes a file that only its owner can read, and that `--token-file` accepts."""
     with running_nodes(node_processes(tmp_path, 1)) as (node,):

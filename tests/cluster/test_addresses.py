@@ -25,6 +25,7 @@ def test_a_node_comes_back_at_another_address(three: Sequence[NodeProcess]) -> N
     check_all_nodes_serve(three, b"v")
 
 
+@pytest.mark.exhaustive
 def test_two_nodes_swap_their_addresses(three: Sequence[NodeProcess]) -> None:
     """Two nodes restart with swapped addresses. No node confuses them."""
     write_records(three, b"v")
@@ -36,6 +37,7 @@ def test_two_nodes_swap_their_addresses(three: Sequence[NodeProcess]) -> None:
     check_all_nodes_serve(three, b"v")
 
 
+@pytest.mark.exhaustive
 def test_a_node_takes_the_former_address_of_another(three: Sequence[NodeProcess]) -> None:
     """A node restarts with the former address of another node, and is not taken for it."""
     write_records(three, b"v")

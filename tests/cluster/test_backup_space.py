@@ -70,6 +70,7 @@ def test_nothing_is_deleted_if_the_access_rules_are_too_large_together(client, r
     assert run(*command, "--no-users").code == 0
 
 
+@pytest.mark.exhaustive
 def test_an_abandoned_instant_is_shown_until_it_ends(node, client, run):
     def page(path):
         with urlopen(Request(f"http://{node.http}{path}", headers={"Accept": "text/html"})) as answer:

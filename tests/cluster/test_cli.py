@@ -163,6 +163,7 @@ def test_occupied_ports(cluster: Dev) -> None:
     assert ended.stderr.decode() == f"ringhold: can't listen on 127.0.0.1:{port}: Address already in use\n"
 
 
+@pytest.mark.exhaustive
 def test_dev_keeps_data(tmp_path: Path) -> None:
     """With --data-dir the data survives a restart. Ctrl-C stops all nodes with exit code 0."""
     folder = str(tmp_path / "data")

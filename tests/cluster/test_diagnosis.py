@@ -130,6 +130,7 @@ def test_both_clients_continue_the_trace_of_their_program(nodes, receiver: SpanR
     assert not any(b"private" in body for body in receiver.bodies)
 
 
+@pytest.mark.exhaustive
 def test_variables_alone_trace_a_command(nodes, receiver: SpanReceiver) -> None:
     """Without them, neither a client nor a node imports OpenTelemetry."""
     script = (
@@ -203,6 +204,7 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("processes", "is_short"), [(2, False), (3, True)])
 def test_too_few_partitions_are_reported(tmp_path, monkeypatch, capsysbinary, processes: int, is_short: bool) -> None:
     """The log, `plan` and `doctor` name the number to use, and the exit codes stay."""

@@ -175,6 +175,7 @@ def test_the_fixtures(pytester, monkeypatch):
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=3)
 
 
+@pytest.mark.exhaustive
 def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_client):
     """Our own fixture stands for that cluster. The FastAPI recipe also has a module-level client."""
     pytester.makepyfile(app=FASTAPI_APP, test_app=FASTAPI_TESTS, test_clients=WITH_MODULE_CLIENTS)
@@ -185,6 +186,7 @@ def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_
     assert ringhold_client.list_indexes() == []
 
 
+@pytest.mark.exhaustive
 def test_the_indexes_of_wider_fixtures_stay(pytester):
     """Each test finds exactly those, whatever the test before has done."""
     pytester.makepyfile(WITH_A_SCHEMA)

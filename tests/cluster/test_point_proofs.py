@@ -18,7 +18,7 @@ from ringhold.api import backup
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.continuous.series import newest_points
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
 
 PATIENCE_S = 120
 
@@ -85,7 +85,7 @@ def create_users(endpoints):
         return {"root": root} | {each.name: client.admin.create_user(each.name, roles=[each.name]) for each in roles}
 
 
-@pytest.mark.parametrize(("points_per_phase", "stride"), [(3, 2), pytest.param(6, 1, marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize(("points_per_phase", "stride"), [(3, 2), (6, 1)])
 def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase, stride):
     """Points are restored into a real cluster. Every node is killed once, and the archiver three times."""
     with ExitStack() as stack:
@@ -118,8 +118,7 @@ def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase, strid
         assert len(states) > 10 // stride, "the writers have made no progress"
 
 
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("every", ["1s", pytest.param("10s", marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize("every", ["1s", "10s"])
 def test_a_standby_outlives_its_source(tmp_path, every):
     """It has the last point, although its process and one of its nodes were killed before."""
     with ExitStack() as stack:
@@ -154,7 +153,6 @@ def test_a_standby_outlives_its_source(tmp_path, every):
         site.assert_names_are_unique()
 
 
-@pytest.mark.exhaustive
 def test_a_planned_move_loses_nothing(tmp_path):
     """The new cluster has each acknowledged transaction and no refused one, although a node dies at the freeze.
 

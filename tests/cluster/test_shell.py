@@ -45,7 +45,7 @@ def shell(node: NodeProcess, state: Path) -> Iterator[Terminal]:
         yield terminal
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.usefixtures("client")
 def test_completion_and_history(shared_one: NodeProcess, tmp_path: Path) -> None:
     """Tab completes each part of a line. The next shell recalls it from a file that only the user can read."""

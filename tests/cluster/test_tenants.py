@@ -68,6 +68,7 @@ def test_a_request_id_belongs_to_its_user(clients: dict[str, Client], call: str)
     assert outcomes == ["APPLIED", "ABORTED", "ABORTED"]
 
 
+@pytest.mark.exhaustive
 def test_the_status_shows_who_fills_a_table_of_outcomes(clients: dict[str, Client]) -> None:
     """Transactions that only read take no room."""
     ann, key = clients["ann"], "ann/large"

@@ -162,6 +162,7 @@ def test_the_reference_has_the_metrics(three_with_tls: Sequence[NodeProcess]) ->
     assert set(served) <= set(listed)
 
 
+@pytest.mark.exhaustive
 def test_the_guide(tmp_path: Path) -> None:
     """The commands and the program of the section "TLS" start a cluster and use it, as they are written."""
     text = GUIDE.read_text().partition("\n## TLS\n")[2].partition("\n## ")[0]

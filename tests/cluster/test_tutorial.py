@@ -14,13 +14,8 @@ FILE = re.compile(r"^```\w+\n(# (\w+\.(?:py|sh))\b.*?)^```", re.DOTALL | re.MULT
 TICKET_OFFICE, GROWTH = PAGE.read_text().split("## Grow a directory into a cluster")
 
 
-@pytest.mark.parametrize(
-    "part",
-    [
-        pytest.param(TICKET_OFFICE, id="office", marks=pytest.mark.long),
-        pytest.param(GROWTH, id="growth", marks=pytest.mark.exhaustive),
-    ],
-)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("part", [TICKET_OFFICE, GROWTH], ids=["office", "growth"])
 def test_the_tutorial_prints_what_it_says(tmp_path: Path, part: str) -> None:
     """A reader may skip to the last part. A warning would be output that the page lacks."""
     ports = free_ports(6)

@@ -36,8 +36,8 @@ LATER_COMMANDS = (
 )
 """The commands of feature level 2, which `outputs.COMMANDS` lacks."""
 
-NOT_IN_CI = {FORMAT_5}
-"""CI has no time for every release, and other tests there use this one."""
+NOT_IN_CI = {FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5}
+"""CI has time for the oldest release and the two newest. `make release` tests all of them."""
 
 each_release = pytest.mark.parametrize(
     "release",

@@ -25,7 +25,7 @@ def terms_of(cluster: ScriptedCluster) -> dict[int, int]:
 
 
 @pytest.mark.parametrize(
-    "round_trip_ms", [pytest.param(ROUND_TRIP_MS_DEFAULT, marks=pytest.mark.long), ROUND_TRIP_MS_MAX]
+    "round_trip_ms", [pytest.param(ROUND_TRIP_MS_DEFAULT, marks=pytest.mark.exhaustive), ROUND_TRIP_MS_MAX]
 )
 def test_a_cluster_serves_at_the_round_trip_of_its_setting(round_trip_ms: int) -> None:
     """It forms, keeps its leaders and their leases under load, and serves through a crash and the return."""

@@ -52,6 +52,7 @@ def test_of_five_nodes_one_dies_the_cluster_heals_and_a_second_one_dies() -> Non
     assert result.operations > 200
 
 
+@pytest.mark.exhaustive
 def test_a_flapping_node_causes_no_endless_moves() -> None:
     """It is down for long enough to be vacated, and then up for twice `heal_after_s`, again and again."""
 
@@ -97,6 +98,7 @@ def test_time_is_neither_lost_with_the_system_leader_nor_gained_by_a_suspension(
     run(scenario, 5)
 
 
+@pytest.mark.exhaustive
 def test_an_outage_of_the_network_does_not_count() -> None:
     """All nodes have missed each other for longer than `heal_after_s`, and one is found later than the others."""
 
@@ -233,6 +235,7 @@ def test_the_cluster_waits_while_many_nodes_are_silent_or_a_group_has_no_majorit
     run(scenario_for("aaaaa", "NO_LEADER"), 5)
 
 
+@pytest.mark.exhaustive
 def test_one_obstacle_after_the_other_keeps_a_node_from_being_vacated() -> None:
     """Healing is off, then the host is in maintenance, an upgrade is under way, and a disk is nearly full."""
 

@@ -49,6 +49,7 @@ async def write(cluster: FaultFreeCluster, gateway: Machine, key: bytes, timeout
     await cluster.run_on(gateway.name, lambda node: node.gateway.mutate(request, gateway.clock.now() + timeout_s))
 
 
+@pytest.mark.exhaustive
 def test_a_resting_link_carries_few_heartbeats_and_fails_no_request() -> None:
     """It serves at once. A cut is noticed soon if the link is used, later if not, and isolation as soon as ever."""
 

@@ -19,7 +19,7 @@ SAMPLE_S = 0.05
 @pytest.mark.parametrize(
     ("fault", "seed"),
     [
-        (LinkFault("gRPC", "both ways"), 0),
+        pytest.param(LinkFault("gRPC", "both ways"), 0, marks=pytest.mark.exhaustive),
         pytest.param(LinkFault("WebSocket", "both ways"), 1, marks=pytest.mark.exhaustive),
         (LinkFault("everything", "both ways", (0.7, 0.3)), 0),
         pytest.param(LinkFault("WebSocket", "both ways", (1.5, 0.5)), 1, marks=pytest.mark.exhaustive),

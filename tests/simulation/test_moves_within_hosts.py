@@ -191,7 +191,7 @@ def test_a_fourth_replica_is_copied_but_does_not_vote_while_the_node_of_the_fift
     run(scenario, founders=5)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(seed, marks=EXHAUSTIVE if seed > 1 else LONG) for seed in range(14)])
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=EXHAUSTIVE if seed else LONG) for seed in range(14)])
 def test_no_request_fails_while_voters_change_and_a_host_fails(seed: int) -> None:
     rng, change = Random(seed), [*CHANGES.values()][seed % len(CHANGES)]
 

@@ -257,7 +257,7 @@ async def used_after_boot(machine):
     return (await used(machine.node))[b"q/"]
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("crashes", [False, True])
 @virtual_time
 async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed(monkeypatch, crashes):

@@ -103,8 +103,8 @@ async def a_node_dies(cluster: FaultFreeCluster) -> list[SharedDevice]:
     ("begin", "reason", "end"),
     [
         (two_nodes_of_a_host_join, "MOVE_BLOCKED", NodeState.NORMAL),
-        pytest.param(a_node_is_decommissioned, "MOVE_BLOCKED", NodeState.REMOVED, marks=pytest.mark.long),
-        pytest.param(a_node_dies, "HEALING_BLOCKED", NodeState.VACATED, marks=pytest.mark.long),
+        pytest.param(a_node_is_decommissioned, "MOVE_BLOCKED", NodeState.REMOVED, marks=pytest.mark.exhaustive),
+        pytest.param(a_node_dies, "HEALING_BLOCKED", NodeState.VACATED, marks=pytest.mark.exhaustive),
     ],
 )
 def test_moves_wait_for_room_and_clients_go_on_writing(
@@ -148,6 +148,7 @@ def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pyte
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_copies_leave_the_reserve_alone_although_their_estimates_are_far_too_low() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
         await load(cluster)

@@ -126,6 +126,7 @@ def test_a_stalled_node_gets_no_replicas() -> None:
     run(scenario, 5)
 
 
+@pytest.mark.exhaustive
 def test_a_group_whose_majority_is_stalled_blocks_healing() -> None:
     """It has a leader, but could commit no move."""
 
@@ -147,6 +148,7 @@ def test_a_group_whose_majority_is_stalled_blocks_healing() -> None:
     run(scenario, 7)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("trouble", ["all disks are slow", "one processor is busy", "one disk is full"])
 def test_other_troubles_make_no_disk_sick(trouble: str) -> None:
     """No leadership and no replica moves (P13)."""
@@ -221,7 +223,7 @@ def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
 
 
 @pytest.mark.parametrize(
-    "sync_s", [pytest.param(0.7, marks=pytest.mark.long), 1.2, pytest.param(4, marks=pytest.mark.long)]
+    "sync_s", [pytest.param(0.7, marks=pytest.mark.exhaustive), 1.2, pytest.param(4, marks=pytest.mark.exhaustive)]
 )
 def test_elections_end_although_all_syncs_outlast_their_timeout(sync_s: float) -> None:
     async def scenario(cluster: HealingCluster) -> None:
@@ -239,6 +241,7 @@ def test_elections_end_although_all_syncs_outlast_their_timeout(sync_s: float) -
     run(scenario, 3)
 
 
+@pytest.mark.exhaustive
 def test_a_slow_majority_lets_a_fast_node_lead() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)

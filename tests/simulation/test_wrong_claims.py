@@ -57,6 +57,7 @@ async def run_with_claim(claim: Callable[[RunningNode, str], None], simulator: S
     await simulator.read_all()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("claim", [claim_higher_position, claim_later_generation, claim_copy])
 def test_a_wrong_claim_stops_no_node(claim: Callable[[RunningNode, str], None]) -> None:
     """Nor does it keep the node from starting again, or lose a write. The ordinary seeds show that true claims do."""

@@ -29,7 +29,7 @@ def test_flags_show_no_value(command, capsys):
     assert "<bool>" not in shown
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_locale_that_is_not_utf8_gets_escapes():
     """Help stays aligned, and JSON stays UTF-8."""
 

@@ -321,6 +321,7 @@ async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
         assert made.failures == []
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_one_small_disk_does_not_limit_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its node keeps running without the newest data. It catches up when its disk has more space."""
@@ -335,6 +336,7 @@ async def test_one_small_disk_does_not_limit_the_cluster(monkeypatch: pytest.Mon
         assert made.failures == []
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_deleting_records_frees_a_small_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its node replaces its records by those of the other nodes, which are fewer. It needs no space for the Sets that

@@ -141,6 +141,7 @@ def test_mypy_finds_nothing(folder: Path) -> None:
     assert found.startswith("Success"), found
 
 
+@pytest.mark.exhaustive
 def test_pyright_finds_nothing(folder: Path) -> None:
     """basedpyright, a pyright that includes Node.js, reports no errors in pyright's strict mode."""
     (folder / "pyrightconfig.json").write_text(json.dumps({"typeCheckingMode": "strict", "pythonVersion": "3.11"}))

@@ -66,6 +66,7 @@ async def be_away(config: GroupsConfig, seconds: int, per_s: int) -> None:
             assert len(stored) <= 2 * config.applier.compact_entries_min
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_member_catches_up_from_a_log_far_beyond_the_bounds() -> None:
     """With few entries in memory, and the log is deleted afterwards."""

@@ -332,7 +332,7 @@ def test_a_fourth_node_gets_its_share_and_nothing_else_moves() -> None:
         assert all(set(new) - {"n0003"} <= set(old) for old, new in zip(before, after, strict=True))
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("zones", [1, 3])
 def test_doubling_the_number_of_nodes_moves_half_of_the_replicas(zones: int) -> None:
     """No replica moves between the old nodes."""

@@ -131,7 +131,7 @@ async def test_rest_waits_and_is_refused_like_grpc(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("front", ["nghttp2", "aio"])
+@pytest.mark.parametrize("front", ["nghttp2", pytest.param("aio", marks=pytest.mark.exhaustive)])
 async def test_a_burst_on_one_channel_waits(front: Front) -> None:
     """The client queues the calls beyond the limit of a connection, and none of them is refused."""
     served: list[bytes] = []

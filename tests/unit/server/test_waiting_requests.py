@@ -62,6 +62,7 @@ def outcome(call: Any) -> str:
     return found.reason
 
 
+@pytest.mark.exhaustive
 async def test_waiting_requests_are_served_or_overloaded_in_aio() -> None:
     """P8: none is cancelled at random, which the library would do with more than 1,000 waiting requests."""
     gate = asyncio.Event()

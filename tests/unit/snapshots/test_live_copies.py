@@ -165,6 +165,7 @@ async def test_writes_above_the_rate_limit_neither_wait_nor_outrun_a_copy():
     assert scene.slowest_write_s < 0.05
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("leader", ["n1", "n2"])
 @virtual_time
 async def test_writes_that_outrun_the_link_are_slowed_down(leader):
@@ -287,6 +288,7 @@ def test_the_walk_gets_the_half_of_the_stream_that_writers_leave(sizes, monkeypa
     pytest.fail(f"the walk is only at {copy.walk.position}")
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_copy_that_has_met_a_full_disk_needs_no_room_for_rows_that_came_twice():
     """Otherwise a long copy under writes would be refused for ever, although the replica fits."""

@@ -238,6 +238,7 @@ async def test_a_damaged_chunk_is_not_installed() -> None:
         assert_equal(nodes)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.usefixtures("_small_chunks")
 def test_a_crash_leaves_no_partial_snapshot() -> None:
     """After a crash at any write, the replica serves all of the snapshot or nothing, and is rebuilt in the end."""

@@ -145,7 +145,7 @@ async def test_address_in_use(make_server: MakeServer) -> None:
         await other.stop(None)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 async def test_a_thousand_connections(make_server: MakeServer) -> None:
     """Each has a call in progress. All are answered."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
