@@ -53,6 +53,8 @@ def indexes_at_level_1(router: Any) -> IndexService:
 class RestNode:
     """Node "a" of a cluster. Tests may replace `rules`, and set `refusal` to make it not ready."""
 
+    listener: socket.socket
+
     def __init__(self, cluster: SmallCluster, rules: AccessRules, limits: Limits) -> None:
         self.cluster = cluster
         self.rules = rules
@@ -169,7 +171,7 @@ async def rest_node(
     """Serve on a free port. By default node "a" is the only one."""
     async with small_cluster(*node_ids or ("a",), limits=limits) as cluster:
         node = RestNode(cluster, rules or AccessRules(), limits or Limits())
-        listener = socket.create_server(("127.0.0.1", 0))
+        listener = node.listener = socket.create_server(("127.0.0.1", 0))
         node.port = listener.getsockname()[1]
         async with serving_http(web.Application(), node.api.handle, [listener], None):
             yield node

@@ -28,10 +28,10 @@ class UnreadAnswers:
         self.unfinished_bytes_max = bytes_max // 3
         """An answer that is being built counts as at most this. With half, its own next call would be refused."""
 
-    def check(self, caller: str) -> None:
-        """Raises Overloaded if there is no room for answers to this caller."""
-        free = self._bytes_max - self.bytes
-        if self._by_caller.get(caller, 0) >= free:
+    def check(self, caller: str, own_bytes: int = 0) -> None:
+        """Raises Overloaded if there is no room for an answer to this caller, of which `own_bytes` count already."""
+        free = self._bytes_max - self.bytes + own_bytes
+        if self._by_caller.get(caller, 0) - own_bytes >= free:
             message = "too many answers wait until the client reads them, or requests until it has sent them"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "500"})
 

@@ -88,18 +88,20 @@ class RestCall:
             self.held = call.forget_unsent
             await call.run(requests(), write, encoded=False)
 
-    async def write_event(self, stream: web.StreamResponse, event: bytes, page: WatchResponse) -> None:
-        """Send a response of `watch`. The watch counts its protobuf size, but its JSON can be six times as large.
-
-        The rest counts here, without a check: the watch has just passed one, and now its own page would count.
-        """
-        size = len(event) - page.ByteSize()
-        release = self._dispatcher.hold(size, self.caller) if size > SMALL_ANSWER_BYTES_MAX else None
+    @contextmanager
+    def holding_event(self, event: bytes, page: WatchResponse) -> Iterator[None]:
+        """Count the JSON of a response of `watch`, which can be six times its protobuf size. Raises Overloaded."""
+        counted = page.ByteSize()
+        if len(event) - counted <= SMALL_ANSWER_BYTES_MAX:
+            yield
+            return
+        # The watch has checked this, but the caller's other watches may have taken the room while the JSON was built.
+        self._dispatcher.counters.unread_answers.check(self.caller.name, own_bytes=counted)
+        release = self._dispatcher.hold(len(event) - counted, self.caller)
         try:
-            await stream.write(event)
+            yield
         finally:
-            if release is not None:
-                release()
+            release()
 
     async def receive(self, reason: Reason, what: str, bytes_max: int) -> bytes:
         """Read the body. Until a method is called, it counts like an unread answer. Raises RingholdError."""

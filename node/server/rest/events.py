@@ -89,13 +89,13 @@ async def send_events(
         if (is_head or duration_s is not None) and not stream.prepared:
             end.reschedule(asyncio.get_running_loop().time() + (0 if is_head else duration_s or 0))
         last_token = page.token
-        await stream.prepare(call.request)
-        if is_head:
-            return
         # An interrupted write would leave the event in memory without counting it.
         ends_at = end.when()
         end.reschedule(None)
-        await call.write_event(stream, event, page)
+        with call.holding_event(event, page):  # before the headers, so that a refusal can tell the client to retry
+            await stream.prepare(call.request)
+            if not is_head:
+                await stream.write(event)
         end.reschedule(ends_at)
 
     try:

@@ -206,14 +206,30 @@ async def begin_watch(client, query=""):
     return (await client.event())["id"]
 
 
-async def position_before_large_change(node):
-    """The change has 1 MiB as protobuf, and 6 MiB as JSON."""
+async def first_event(node, query=""):
+    """The first event of a watch that then ends."""
     async with node.connect() as client:
-        position = await begin_watch(client, "?duration=1ms")
+        client.send(f"GET /v1/watch?duration=1ms{query}")
+        assert (await client.answer()).status == 200
+        first = await client.event()
         while await client.event():
             pass
-    await node.ask("PUT /v1/kv/k", bytes(MIB))
+    return first
+
+
+async def position_before(node, keys, value):
+    """Stores the records. Returns the position before them, as soon as the first event from there has them all."""
+    position = (await first_event(node))["id"]
+    for key in keys:
+        await node.ask(f"PUT /v1/kv/{key}", value)
+    while len(json.loads((await first_event(node, f"&after={position}")).get("data", "[]"))) < len(keys):
+        pass
     return position
+
+
+async def position_before_large_change(node):
+    """The change has 1 MiB as protobuf, and 6 MiB as JSON."""
+    return await position_before(node, ["k"], bytes(MIB))
 
 
 async def next_changes(client):
@@ -223,6 +239,7 @@ async def next_changes(client):
     return json.loads(event["data"])
 
 
+@pytest.mark.long
 async def test_an_event_that_is_not_read_counts_in_the_size_of_its_json() -> None:
     """When its client has gone, the memory is free at once (P12)."""
     async with rest_node() as node:
@@ -276,6 +293,23 @@ async def test_a_lone_watcher_gets_an_event_that_exceeds_the_limit() -> None:
         client.send(f"GET /v1/watch?after={await position_before_large_change(node)}")
         assert (await client.answer()).status == 200
         assert [change["key"] for change in await next_changes(client)] == ["k"]
+
+
+@pytest.mark.long
+async def test_watchers_that_build_their_events_together_leave_room_for_other_users() -> None:
+    """The JSON of many changes is built in slices, so each watch passes its first check before any JSON counts."""
+    limits = Limits(unread_answer_bytes_max=16 * MIB)
+    async with rest_node(limits=limits) as node, AsyncExitStack() as connections:
+        position = await position_before(node, [f"a/{number}" for number in range(200)], bytes(2 * KIB))
+        node.rules = RULES
+        node.listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * KIB)  # or the system takes the whole event
+        watchers = [await connections.enter_async_context(node.connect()) for _ in range(12)]
+        for watcher in watchers:
+            watcher.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * KIB)
+            watcher.send(f"GET /v1/watch?after={position}", None, ROOT)
+        statuses = {(await watcher.answer()).status for watcher in watchers}
+        assert statuses == {200, 429}
+        assert (await node.ask("GET /v1/kv/a/1", None, ANN)).status == 200
 
 
 @pytest.mark.long
