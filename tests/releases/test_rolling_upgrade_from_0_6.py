@@ -18,7 +18,7 @@ TESTS = Path(__file__).parents[1]
 PLAIN_STUBS = [sys.executable, str(TESTS / "cluster" / "programs" / "plain_stubs.py"), guide_block("python")]
 PAUSE_MS = 200
 CANCELLED_BY_GRPCIO = (1, "CANCELLED")
-"""The code and the message. The server of this release has another message."""
+"""The code and the message. The current server has another message."""
 ARRIVAL_S_MAX = 2.0
 """How long a call takes to reach the handlers of a node on a busy machine."""
 
