@@ -441,8 +441,8 @@ INTERNALS = {
     "node/storage/sqlite/connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
-EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py"}
-"""The first does so only on Python 3.11, and the second has a fallback."""
+EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py", "node/server/http_connections.py"}
+"""The first does so only on Python 3.11, and the second has a fallback. The third only overrides a method of TLS."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",

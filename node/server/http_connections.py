@@ -8,10 +8,11 @@ import asyncio
 import socket
 import ssl
 import sys
+from asyncio import sslproto
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
-from typing import TypeAlias, cast
+from typing import Any, TypeAlias, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
@@ -200,6 +201,23 @@ class UndecidedConnection(asyncio.Protocol):
         self._undecided.discard(self._transport)
 
 
+class BackpressureTls(sslproto.SSLProtocol):
+    """asyncio's TLS, which also pauses its writer for what waits in the buffer of the TCP transport.
+
+    asyncio passes all of a write on to that buffer, and then reports it as sent. So each connection could keep one
+    large response that neither counts as unread nor starts the timer for UNREAD_S_MAX.
+    """
+
+    _ssl_writing_paused: bool
+
+    def _get_write_buffer_size(self) -> int:
+        size: int = super()._get_write_buffer_size()  # type: ignore[misc]
+        # Only while the TCP transport is full, because only then will it report that it has room again.
+        if self._ssl_writing_paused and self._transport is not None:
+            size += cast("asyncio.Transport", self._transport).get_write_buffer_size()
+        return size
+
+
 @asynccontextmanager
 async def serving_http(
     application: web.Application,
@@ -238,17 +256,24 @@ async def serving_http(
             finally:
                 connection.end_request(request, path)
 
-        def accept() -> asyncio.Protocol:
+        def accept() -> asyncio.BaseProtocol:
+            protocol: asyncio.Protocol
             if direct is None:
-                return HttpConnection(server, unchecked)
-            return UndecidedConnection(server=server, direct=direct, unchecked=unchecked, undecided=undecided)
+                protocol = HttpConnection(server, unchecked)
+            else:
+                protocol = UndecidedConnection(server=server, direct=direct, unchecked=unchecked, undecided=undecided)
+            if context is None:
+                return protocol
+            loop = asyncio.get_running_loop()
+            timeout_s: Any = HANDSHAKE_S_MAX
+            no_waiter: Any = None
+            return BackpressureTls(
+                loop, protocol, context, no_waiter, server_side=True, ssl_handshake_timeout=timeout_s
+            )
 
         server.request_handler = dispatch
-        timeout = None if context is None else HANDSHAKE_S_MAX
         for listener in listeners:
-            accepting = await asyncio.get_running_loop().create_server(
-                accept, sock=listener, ssl=context, ssl_handshake_timeout=timeout
-            )
+            accepting = await asyncio.get_running_loop().create_server(accept, sock=listener)
             stack.callback(accepting.close)
             stack.push_async_callback(stop_accepting, listener)
         yield

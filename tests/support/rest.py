@@ -3,6 +3,7 @@
 import asyncio
 import json
 import socket
+import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -25,6 +26,7 @@ from ringhold.node.server.rest.browsers import BrowserPolicy
 from ringhold.ring.access import AccessRules
 
 from .call_server import dispatcher_of
+from .certificates import Certificates
 from .small_cluster import SmallCluster, small_cluster
 
 ALLOWED_ORIGIN = "https://app.example.com"
@@ -54,6 +56,7 @@ class RestNode:
     """Node "a" of a cluster. Tests may replace `rules`, and set `refusal` to make it not ready."""
 
     listener: socket.socket
+    client_context: ssl.SSLContext | None = None
 
     def __init__(self, cluster: SmallCluster, rules: AccessRules, limits: Limits) -> None:
         self.cluster = cluster
@@ -99,7 +102,7 @@ class RestNode:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator["HttpClient"]:
-        reader, writer = await asyncio.open_connection("127.0.0.1", self.port, limit=2**20)
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.port, limit=2**20, ssl=self.client_context)
         try:
             yield HttpClient(reader, writer)
         finally:
@@ -166,12 +169,18 @@ class HttpClient:
 
 @asynccontextmanager
 async def rest_node(
-    *node_ids: str, rules: AccessRules | None = None, limits: Limits | None = None
+    *node_ids: str, rules: AccessRules | None = None, limits: Limits | None = None, tls: Certificates | None = None
 ) -> AsyncIterator[RestNode]:
     """Serve on a free port. By default node "a" is the only one."""
     async with small_cluster(*node_ids or ("a",), limits=limits) as cluster:
         node = RestNode(cluster, rules or AccessRules(), limits or Limits())
         listener = node.listener = socket.create_server(("127.0.0.1", 0))
         node.port = listener.getsockname()[1]
-        async with serving_http(web.Application(), node.api.handle, [listener], None):
+        context = None
+        if tls is not None:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(tls.server, tls.server_key)
+            node.client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            node.client_context.load_verify_locations(tls.authority)
+        async with serving_http(web.Application(), node.api.handle, [listener], context):
             yield node

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 from hashlib import sha256
 
 import pytest
+from support.certificates import has_openssl, make_certificates
 from support.rest import ALLOWED_HOST, ALLOWED_ORIGIN, request_bytes, rest_node
 from support.retained_memory import retained_bytes
 from support.virtual_time import eventually
@@ -310,6 +311,30 @@ async def test_watchers_that_build_their_events_together_leave_room_for_other_us
         statuses = {(await watcher.answer()).status for watcher in watchers}
         assert statuses == {200, 429}
         assert (await node.ask("GET /v1/kv/a/1", None, ANN)).status == 200
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_openssl(), reason="needs the command openssl")
+@pytest.mark.parametrize("path", ["/v1/kv/k?output=json", "/v1/watch?duration=1ms&after={position}"])
+async def test_with_tls_an_answer_counts_until_it_is_read(tmp_path, path) -> None:
+    """asyncio's TLS passes all of a write on to the socket's buffer, and would report it as sent (P12)."""
+    async with rest_node(tls=make_certificates(tmp_path / "tls")) as node, node.connect() as client:
+        position = await position_before_large_change(node)
+        await eventually(lambda: node.is_idle)
+        node.listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * KIB)
+        async with node.connect() as slow:
+            slow.writer.transport.pause_reading()
+            slow.send(f"GET {path.format(position=position)}")
+            await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
+            client.send("GET /v1/kv/other")
+            assert (await client.answer()).status == 404
+            assert node.calls.counters.unread_answers.bytes > 6 * MIB
+
+            slow.writer.transport.resume_reading()
+            answer = await slow.answer()
+            assert answer.status == 200
+            assert len(answer.body or (await slow.event())["data"]) > 6 * MIB
+            await eventually(lambda: node.is_idle)
 
 
 @pytest.mark.long
