@@ -442,7 +442,7 @@ INTERNALS = {
 }
 """Files that rely on private or undocumented parts of a dependency."""
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py", "node/server/http_connections.py"}
-"""The first does so only on Python 3.11, and the second has a fallback. The third only overrides a method of TLS."""
+"""The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the third."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",

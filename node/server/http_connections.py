@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
 from typing import Any, TypeAlias, cast
+from weakref import WeakSet
 
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
@@ -209,6 +210,12 @@ class BackpressureTls(sslproto.SSLProtocol):
     """
 
     _ssl_writing_paused: bool
+    _state: sslproto.SSLProtocolState
+
+    def abort_handshake(self) -> None:
+        """Close the connection if its handshake is running, because no other protocol knows it yet."""
+        if self._state is sslproto.SSLProtocolState.DO_HANDSHAKE:
+            cast("asyncio.Transport", self._transport).abort()
 
     def _get_write_buffer_size(self) -> int:
         size: int = super()._get_write_buffer_size()  # type: ignore[misc]
@@ -239,12 +246,15 @@ async def serving_http(
         others = server.request_handler
         unchecked = UncheckedBytes((memory or MemoryBudget()).unfinished_http_bytes)
         undecided: set[asyncio.Transport] = set()
+        with_tls: WeakSet[BackpressureTls] = WeakSet()
 
         @stack.push_async_callback
         async def abort_undecided() -> None:
             await asyncio.sleep(0)  # a transport that was just created calls `connection_made` in the next iteration
             for transport in list(undecided):
                 transport.abort()
+            for tls in list(with_tls):
+                tls.abort_handshake()
 
         async def dispatch(request: web.BaseRequest) -> web.StreamResponse:
             connection, path = cast("HttpConnection", request.protocol), request.rel_url.raw_path
@@ -267,9 +277,9 @@ async def serving_http(
             loop = asyncio.get_running_loop()
             timeout_s: Any = HANDSHAKE_S_MAX
             no_waiter: Any = None
-            return BackpressureTls(
-                loop, protocol, context, no_waiter, server_side=True, ssl_handshake_timeout=timeout_s
-            )
+            tls = BackpressureTls(loop, protocol, context, no_waiter, server_side=True, ssl_handshake_timeout=timeout_s)
+            with_tls.add(tls)
+            return tls
 
         server.request_handler = dispatch
         for listener in listeners:

@@ -1,5 +1,6 @@
 """Rights, browsers, and clients that are slow or send too much."""
 
+import asyncio
 import json
 import socket
 from contextlib import AsyncExitStack
@@ -318,7 +319,7 @@ async def test_watchers_that_build_their_events_together_leave_room_for_other_us
 @pytest.mark.parametrize("path", ["/v1/kv/k?output=json", "/v1/watch?duration=1ms&after={position}"])
 async def test_with_tls_an_answer_counts_until_it_is_read(tmp_path, path) -> None:
     """asyncio's TLS passes all of a write on to the socket's buffer, and would report it as sent (P12)."""
-    async with rest_node(tls=make_certificates(tmp_path / "tls")) as node, node.connect() as client:
+    async with rest_node(tls=make_certificates(tmp_path / "tls")) as node:
         position = await position_before_large_change(node)
         await eventually(lambda: node.is_idle)
         node.listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * KIB)
@@ -326,8 +327,7 @@ async def test_with_tls_an_answer_counts_until_it_is_read(tmp_path, path) -> Non
             slow.writer.transport.pause_reading()
             slow.send(f"GET {path.format(position=position)}")
             await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
-            client.send("GET /v1/kv/other")
-            assert (await client.answer()).status == 404
+            assert (await node.ask("GET /v1/kv/other")).status == 404
             assert node.calls.counters.unread_answers.bytes > 6 * MIB
 
             slow.writer.transport.resume_reading()
@@ -335,6 +335,17 @@ async def test_with_tls_an_answer_counts_until_it_is_read(tmp_path, path) -> Non
             assert answer.status == 200
             assert len(answer.body or (await slow.event())["data"]) > 6 * MIB
             await eventually(lambda: node.is_idle)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_openssl(), reason="needs the command openssl")
+async def test_a_stop_closes_a_connection_in_its_tls_handshake(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(http_connections, "HANDSHAKE_S_MAX", 3_600)
+    async with rest_node(tls=make_certificates(tmp_path / "tls")) as node:
+        reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
+        assert (await node.ask("GET /v1/kv/k")).status == 404  # so the earlier connection has been accepted
+    assert await asyncio.wait_for(reader.read(), 60) == b""
+    writer.transport.abort()
 
 
 @pytest.mark.long
