@@ -324,6 +324,12 @@ class Dispatcher:
         unread.check(caller.name)
         return self.hold(min(size, unread.unfinished_bytes_max), caller)
 
+    def hold_growth(self, counted: int, size: int, caller: Caller) -> Release:
+        """Count the rest of an answer that has grown from `counted` bytes to `size`. Raises Overloaded."""
+        # The caller's other answers may have taken the room while this one was converted.
+        self.counters.unread_answers.check(caller.name, own_bytes=counted)
+        return self.hold(size - counted, caller)
+
     def hold_body(self, size: int, caller: Caller) -> Release:
         """Count a request that is still arriving like one whose response is not read. Raises Overloaded."""
         self.counters.unread_answers.check(name := caller.name)

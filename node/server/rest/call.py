@@ -95,9 +95,7 @@ class RestCall:
         if len(event) - counted <= SMALL_ANSWER_BYTES_MAX:
             yield
             return
-        # The watch has checked this, but the caller's other watches may have taken the room while the JSON was built.
-        self._dispatcher.counters.unread_answers.check(self.caller.name, own_bytes=counted)
-        release = self._dispatcher.hold(len(event) - counted, self.caller)
+        release = self._dispatcher.hold_growth(counted, len(event), self.caller)
         try:
             yield
         finally:
