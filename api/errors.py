@@ -180,7 +180,7 @@ class Reason(StrEnum):
     RULES_OUTDATED = "RULES_OUTDATED"
     """The node can't confirm that its access rules are current, and nothing was applied; try another node."""
     NOT_READY = "NOT_READY"
-    """The node is still starting, and nothing was applied; try another node."""
+    """The node is still starting or its disk is stalled, and nothing was applied; try another node."""
     DRAINING = "DRAINING"
     """The node is stopping, and nothing was applied; try another node."""
     NO_ENDPOINT = "NO_ENDPOINT"

@@ -94,6 +94,7 @@ LEADERSHIP_TRANSFER_S_MAX = 1.5
 
 DISK_IS_STALLED = "its disk is stalled"
 IS_CUT_OFF = "it has no connection to a majority of any partition's replicas"
+RULES_ARE_OUTDATED = "it can't confirm its access rules with the leader of the system group"
 
 NodeEvent: TypeAlias = ReportChange | PeerDeparted | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
@@ -114,7 +115,7 @@ class NodeParts:
     `device` is the disk that the engine is stored on. `persist_cluster` stores the joined cluster outside of the
     engine, and `pin_level` the feature level. `on_failure(part, error)` is called once if the node can't continue, and
     must stop it. `on_request_error(request, error)` is called for each unexpected error of a request.
-    `report_ready` is told whether `RunningNode.reason_not_ready` is empty, whenever that may have changed. `security`
+    `report_ready` is told whether `RunningNode.reason_not_ready` is empty, whenever that changes. `security`
     describes how the connections are protected.
     """
 
@@ -156,6 +157,8 @@ class RunningNode:
         self.is_draining = False
         """Whether this node refuses new requests because it is stopping."""
         self._has_finished_requests = False
+        self._reported_reason: str | None = None
+        """The `reason_not_ready` at the last `_report_readiness`; None before the first."""
         self.startup_ended = asyncio.Event()
         """Set when this node is ready for the first time, or stops before that."""
         self._planned_copies = 0
@@ -386,7 +389,10 @@ class RunningNode:
 
     @property
     def is_ready(self) -> bool:
-        """Whether this node accepts requests. A node that is cut off does, because it still serves stale reads."""
+        """Whether this node has started and admits requests. What it tells others is `reason_not_ready`.
+
+        A node that is cut off still serves stale reads, and one with outdated access rules the status.
+        """
         return self._is_serving and not self.is_draining and not self._is_left_behind
 
     @property
@@ -395,17 +401,35 @@ class RunningNode:
         return self.is_draining and self._is_serving and not self._is_left_behind and not self._has_finished_requests
 
     def reason_not_ready(self) -> str:
-        """Why load balancers and clients should send their requests to other nodes; empty if this one can serve."""
+        """Why a request for data would fail here whatever its key, so that it should go elsewhere; empty otherwise.
+
+        This is the only definition of readiness. `/health/ready`, `/health/caught-up`, the gRPC health service and the
+        metric `ringhold_ready` all report it. Whatever changes the result must call `_report_readiness`.
+        """
         if self.is_draining:
             return "draining"
         if self._is_left_behind:
             return DISK_IS_STALLED
         if not self._is_serving:
             return self.membership.bootstrap.waiting_for or "starting"
-        return IS_CUT_OFF if self.replication.liveness.is_cut_off else ""
+        if self.replication.liveness.is_cut_off:
+            return IS_CUT_OFF
+        if not self.topology_contact.are_rules_current():
+            return RULES_ARE_OUTDATED
+        return ""
 
     def _report_readiness(self) -> None:
-        self.supervisor.spawn("readiness", self._parts.report_ready(not self.reason_not_ready()))
+        """Pass a change of `reason_not_ready` on to those who don't ask for it: the gRPC health service and the log."""
+        before, reason = self._reported_reason, self.reason_not_ready()
+        if reason == before:
+            return
+        self._reported_reason = reason
+        if reason == RULES_ARE_OUTDATED:
+            self._parts.warn("access_rules_outdated")
+        elif before == RULES_ARE_OUTDATED and not reason:
+            self._log("access_rules_confirmed")
+        if before is None or bool(before) != bool(reason):
+            self.supervisor.spawn("readiness", self._parts.report_ready(not reason))
 
     def reason_not_caught_up(self) -> str:
         """Why this node can't serve, or can't stand in for another one that stops; empty if it can."""
@@ -414,9 +438,7 @@ class RunningNode:
         if self.replication.liveness.is_own_disk_stalled:
             return DISK_IS_STALLED
         # In this order, because `waiting_for` starts over when it finds this node isolated.
-        if reason := self._catching_up.waiting_for() or self.reason_not_ready():
-            return reason
-        return "" if self.topology_contact.are_rules_current() else "it can't confirm its access rules"
+        return self._catching_up.waiting_for() or self.reason_not_ready()
 
     @property
     def access_rules(self) -> AccessRules:
@@ -449,6 +471,7 @@ class RunningNode:
         described.catching_up.update(self._catching_up.applied_indexes_behind())
         for led in described.led_groups:
             led.voters_behind.update(self._catching_up.voters_behind(led.group))
+        described.has_outdated_rules = self.is_ready and not self.topology_contact.are_rules_current()
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()
@@ -511,6 +534,7 @@ class RunningNode:
         if self.settings.scrub_bytes_per_s:
             self.supervisor.spawn("scrubber", self.scrubber.run())
         self._report_readiness()
+        self.supervisor.spawn("lease_watch", self.topology_contact.watch_lease(self._report_readiness))
         self._log("node_ready", grpc=self.settings.node.grpc_address, http=self.settings.node.http_address)
 
     async def _wait_for_leaders(self) -> None:

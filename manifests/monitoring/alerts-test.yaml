@@ -22,6 +22,36 @@ tests:
           - {labels: '{alertname="RingholdClusterDown"}', value: 1}
           - {labels: '{alertname="RingholdNodeDown", instance="a"}', value: 1}
 
+  - name: all nodes refuse requests for a moment, and then while the system group has no quorum
+    interval: 5s
+    input_series:
+      - {series: 'up{job="db", instance="a"}', values: 1x20}
+      - {series: 'up{job="db", instance="b"}', values: 1x20}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 1 0 0 1 1 0x5 1x9}
+      - {series: 'ringhold_ready{job="db", instance="b"}', values: 1 0 0 1 1 0x5 1x9}
+    promql_expr_test:
+      - {eval_time: 10s, expr: *firing}
+      - {eval_time: 30s, expr: *firing}
+      - eval_time: 35s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdClusterDown"}', value: 1}
+      - {eval_time: 1m, expr: *firing}
+
+  - name: one node is cut off, and is still scraped
+    interval: 5s
+    input_series:
+      - {series: 'up{job="db", instance="a"}', values: 1x30}
+      - {series: 'up{job="db", instance="b"}', values: 1x30}
+      - {series: 'ringhold_ready{job="db", instance="a"}', values: 1x30}
+      - {series: 'ringhold_ready{job="db", instance="b"}', values: 1 0x29}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing}
+      - eval_time: 125s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdNodeDown", instance="b"}', value: 1}
+
   - name: a new cluster waits for its nodes
     interval: 5s
     input_series:

@@ -10,6 +10,7 @@ groups:
       - record: instance:ringhold_up
         expr: up and on (namespace, job) max_over_time(ringhold_ready[1d]) == 1
 
+      # Also if nodes are running, but all are cut off or can't confirm their access rules.
       - alert: RingholdClusterDown
         expr: group by (namespace, job) (instance:ringhold_up) unless on (namespace, job) ringhold_ready == 1
         for: 10s

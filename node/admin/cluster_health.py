@@ -29,7 +29,7 @@ from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excu
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
 from .hot_spots import hot_spot_problems
-from .transfer_status import encode_transfer, reported_transfers, stall_text
+from .transfer_status import encode_transfer, node_name, reported_transfers, stall_text
 
 NAMES_SHOWN_MAX = 8
 """A message lists this many names or numbers, and only counts the others."""
@@ -223,8 +223,47 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from abandoned_snapshot_problems(report)
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
         yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for hot keys
+    yield from system_group_problems(report)
+
+
+def system_group_problems(report: ClusterReport) -> Iterator[Problem]:
+    """A system group without a leader, and nodes that refuse requests because it does not confirm their access rules.
+
+    An election alone only degrades the cluster, because the nodes' leases on the rules outlast it.
+    """
+    refusing = [
+        node.name
+        for node in report.topology.nodes
+        if (described := report.descriptions.get(node.id)) and described.has_outdated_rules
+    ]
+    refuse = counted(refusing, "node refuses", "nodes refuse")
+    refusal = f"{refuse} all requests for data, because the system group does not confirm the access rules"
+    refusal += f": {listed(refusing)}"
     if SYSTEM_GROUP not in report.led:
-        yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
+        health = NOT_SERVING if refusing else DEGRADED  # no node can renew its lease, even if its release does not tell
+        if refusing:
+            yield health, "RULES_OUTDATED", refusal
+        leaderless = "the system group has no leader: the cluster can't be changed"
+        yield health, "NO_SYSTEM_LEADER", f"{leaderless} ({system_voters_text(report)})"
+    elif refusing:
+        health = NOT_SERVING if len(refusing) == len(report.descriptions) else DEGRADED
+        yield health, "RULES_OUTDATED", f"{refusal} ({system_voters_text(report)})"
+
+
+def system_voters_text(report: ClusterReport) -> str:
+    """The voters of the system group, and those of them that are missing from its quorum."""
+    voters = {node for half in report.halves_of(SYSTEM_GROUP) for node in half}
+    unable = {
+        "not answering": voters - report.descriptions.keys(),
+        "with a stalled disk": voters & report.stalled,
+        "rebuilding": {node for node in voters if (node, SYSTEM_GROUP) in report.unhealthy},
+    }
+
+    def names(nodes: set[str]) -> str:
+        return ", ".join(sorted(node_name(report.topology, node) for node in nodes))
+
+    causes = [f"{cause}: {names(nodes)}" for cause, nodes in unable.items() if nodes]
+    return "; ".join([f"its voters are {names(voters)}", *causes])
 
 
 def partition_problems(report: ClusterReport) -> Iterator[Problem]:

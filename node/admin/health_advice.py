@@ -2,7 +2,8 @@
 
 HEALTH_ADVICE = {
     "NO_LEADER": "If it lasts, start the missing nodes. If they are gone, see `ringhold recover`.",
-    "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
+    "NO_SYSTEM_LEADER": "Start or reconnect a majority of these voters. If they are gone, see `ringhold recover`.",
+    "RULES_OUTDATED": "Connect these nodes to a majority of the system group's voters, and they serve again.",
     "NO_HEALTHY_REPLICA": "Bring a disk back, or see `ringhold recover`.",
     "DISK_FULL": "Free some space on that disk, enlarge it, or add a node.",
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",

@@ -81,6 +81,16 @@ class TopologyContact:
                 self._accept_offer()
                 await self._clock.sleep(RENEW_S)
 
+    async def watch_lease(self, check: Callable[[], None]) -> None:
+        """Call `check` whenever `are_rules_current` may have changed, at most `RETRY_S` later. Runs until cancelled.
+
+        A lease ends without any event, so this wakes at its end, and then frequently until there is a new one.
+        """
+        while True:
+            await self._has_users.wait()
+            await self._clock.sleep(max(self._current_until - self._clock.now(), RETRY_S))
+            check()
+
     def _accept_offer(self) -> None:
         epoch, until = self._offer
         if self._adopted is not None and self._adopted.epoch >= epoch:

@@ -6,15 +6,18 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
+from simulation.test_rights import USERS, change_access
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.healing_cluster import HealingCluster, run
 from simulation.world.loop import holds_within
 from simulation.world.machines import Machine
 from simulation.world.network import Channel
+from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.membership.cluster_membership import DEPARTURE_S
+from ringhold.node.membership.topology_contact import LEASE_S
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long
@@ -60,6 +63,7 @@ def test_an_isolated_node_is_not_ready_until_it_reconnects(nodes: int, resting_s
         assert await holds_within(2, lambda: not is_serving(isolated))
         assert "no connection" in isolated.node.reason_not_ready()
         assert "no connection" in isolated.node.reason_not_caught_up()
+        assert (await samples_of(isolated))["ready"] == 0
         if nodes <= 3:
             stale = kv_pb2.GetRequest(key=b"k", consistency=kv_pb2.CONSISTENCY_STALE)
             assert (await cluster.call_through(isolated, stale)).value == b"v"
@@ -71,6 +75,48 @@ def test_an_isolated_node_is_not_ready_until_it_reconnects(nodes: int, resting_s
         assert isolated.node.reason_not_ready() == ""
 
     run(scenario, nodes)
+
+
+async def readiness_of(machine: Machine) -> tuple[bool, bool, bool]:
+    """What `/health/ready`, the gRPC health service and the metric report."""
+    return not machine.node.reason_not_ready(), is_serving(machine), (await samples_of(machine))["ready"] == 1
+
+
+@pytest.mark.parametrize("has_users", [True, False])
+def test_with_users_readiness_needs_a_quorum_of_the_system_group(has_users: bool) -> None:
+    """Every partition keeps its majority. The status remains available, and names the voters."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        if has_users:
+            await change_access(cluster, "n1", *USERS)
+        lost = sorted(each.name for each in cluster.machines if each.node_id in cluster.topology.system_voters)[:2]
+        cluster.kill(*lost)
+        survivors = [each for each in cluster.machines if each.is_up]
+        await pass_time(LEASE_S * 1.1)
+        assert not any(each.node.replication.liveness.is_cut_off for each in survivors)
+        assert [await readiness_of(each) for each in survivors] == [(not has_users,) * 3] * 3
+        problems = {each.reason: each.message for each in (await cluster.status()).problems}
+        assert f"not answering: {', '.join(lost)}" in problems["NO_SYSTEM_LEADER"]
+        assert ("RULES_OUTDATED" in problems) == has_users
+        cluster.machine(lost[0]).boot()
+        await cluster.wait_until(lambda: all(map(is_serving, survivors)))
+        assert [await readiness_of(each) for each in survivors] == [(True,) * 3] * 3
+        assert [each.health_reports for each in survivors] == [[True, False, True] if has_users else [True]] * 3
+
+    run(scenario, 5)
+
+
+def test_an_election_of_the_system_group_leaves_nodes_with_users_ready() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await change_access(cluster, "n1", *USERS)
+        await pass_time(1)
+        cluster.system_leader.crash(1.0, silently=True)
+        await pass_time(LEASE_S + 1)
+        assert [each.health_reports for each in cluster.machines] == [[True]] * 3
+
+    run(scenario, 3)
 
 
 def test_a_zone_that_loses_the_other_two_is_not_ready() -> None:

@@ -39,9 +39,9 @@ def show_health(
     Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
     configured, or a restore is unfinished.
 
-    Exit code 2 (`NOT_SERVING`) means that some keys are unavailable (`NO_LEADER`, `NO_HEALTHY_REPLICA`, or `DISK_FULL`
-    if partitions refuse writes), or that no node responds, in which case the error's reason is shown. An invalid
-    command line also exits with 2, but prints nothing to stdout.
+    Exit code 2 (`NOT_SERVING`) means that some keys are unavailable (`NO_LEADER`, `NO_HEALTHY_REPLICA`, `DISK_FULL` if
+    partitions refuse writes, or `RULES_OUTDATED` on all nodes), or that no node responds, in which case the error's
+    reason is shown. An invalid command line also exits with 2, but prints nothing to stdout.
     """
     end = time.monotonic() + wait
     while True:

@@ -192,7 +192,8 @@ class NodeCollector:
         yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
         building = "Partitions led by the node in which a declared index is being built, dropped or surveyed."
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
-        yield gauge("ringhold_ready", "1 if the node accepts requests, even if cut off.", int(self._node.is_ready))
+        is_ready = not self._node.reason_not_ready()
+        yield gauge("ringhold_ready", "1 if the node is ready, as `/health/ready` reports it.", int(is_ready))
         if described.HasField("certificate_expires_in_s"):
             expiry = "Time until the certificate of this node expires."
             yield gauge("ringhold_certificate_expires_in_seconds", expiry, described.certificate_expires_in_s)

@@ -83,7 +83,7 @@ def outage(scenario: Scenario) -> None:
         scenario.work(OUTAGE_S)
         for node in others:
             node.start()
-        scenario.work_until("RingholdPartitionsUnavailable", "RingholdRequestsFailing")
+        scenario.work_until("RingholdClusterDown", "RingholdPartitionsUnavailable", "RingholdRequestsFailing")
         scenario.work_until_recovered()
 
 
@@ -225,7 +225,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
 @pytest.mark.parametrize(
     ("job", "alerts"),
     [
-        ("outage", {"RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
+        ("outage", {"RingholdClusterDown", "RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
         ("full_disk", {"RingholdDiskFull"}),
         ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
         ("too_few_nodes", {"RingholdUnderReplicated"}),

@@ -46,6 +46,8 @@ class Case:
     unhealthy: Mapping[str, Mapping[int, int]] = field(default_factory=dict)
     voters: Mapping[int, str] = field(default_factory=dict)
     replicas: int = 3
+    outdated: str = ""
+    """The nodes that can't confirm their access rules."""
 
 
 def report_of(case: Case) -> ClusterReport:
@@ -54,6 +56,7 @@ def report_of(case: Case) -> ClusterReport:
     descriptions = {
         node: DescribeReply(
             led_groups=led if node == answering[0] else [],
+            has_outdated_rules=node in case.outdated,
             leadership_blockers=[case.blockers[node]] if node in case.blockers else [],
             unhealthy_replicas=[
                 UnhealthyReplica(group=at, status=why) for at, why in case.unhealthy.get(node, {}).items()
@@ -69,6 +72,9 @@ def report_of(case: Case) -> ClusterReport:
 
 ALL_GROUPS = range(PARTITIONS + 1)
 OF_FIVE = topology("abcde", wanted=5)
+LEADERLESS = "the system group has no leader: the cluster can't be changed"
+VOTERS = "its voters are name-a, name-b, name-c"
+REFUSAL = "all requests for data, because the system group does not confirm the access rules"
 CASES = {
     "no problems": Case(HEALTHY),
     "a second node with the name of another": Case(
@@ -118,8 +124,30 @@ CASES = {
     ),
     "no leader of the system group": Case(
         DEGRADED,
-        [("NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed")],
+        [("NO_SYSTEM_LEADER", f"{LEADERLESS} ({VOTERS})")],
         leaderless=[0],
+    ),
+    "no quorum of the system group, with users and a node that does not report its lease": Case(
+        NOT_SERVING,
+        [
+            ("RULES_OUTDATED", f"2 nodes refuse {REFUSAL}: name-a, name-d"),
+            ("NO_SYSTEM_LEADER", f"{LEADERLESS} ({VOTERS}; not answering: name-b, name-c)"),
+            ("NODE_DOWN", "2 nodes do not answer: name-b, name-c"),
+            ("UNDER_REPLICATED", "8 partitions have 3 of 5 replicas"),
+        ],
+        topology=OF_FIVE,
+        voters={0: "abc"},
+        unreachable="bc",
+        leaderless=[0],
+        outdated="ad",
+    ),
+    "one node without its access rules": Case(
+        DEGRADED, [("RULES_OUTDATED", f"1 node refuses {REFUSAL}: name-c ({VOTERS})")], outdated="c"
+    ),
+    "all nodes without their access rules": Case(
+        NOT_SERVING,
+        [("RULES_OUTDATED", f"3 nodes refuse {REFUSAL}: name-a, name-b, name-c ({VOTERS})")],
+        outdated="abc",
     ),
     "no healthy replica": Case(
         NOT_SERVING,

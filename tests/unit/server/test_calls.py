@@ -237,6 +237,7 @@ async def test_readiness_returns_status_and_reason(
     membership = SimpleNamespace(bootstrap=bootstrap)
     node = SimpleNamespace(_is_serving=ready, _is_left_behind=False, is_draining=draining, membership=membership)
     node.replication = SimpleNamespace(liveness=SimpleNamespace(is_cut_off=False))
+    node.topology_contact = SimpleNamespace(are_rules_current=lambda: True)
     request = cast("web.Request", None)
     answer = await health_check("ready", lambda: RunningNode.reason_not_ready(node))(request)
     assert isinstance(answer, web.Response)
