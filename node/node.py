@@ -21,6 +21,7 @@ from ..ring.access import AccessRules
 from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp
+from .admin.clock_skew import ClockSkew
 from .admin.cluster_health import missing_nodes, planned_copies
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.quota_commands import QuotaCommands
@@ -50,6 +51,7 @@ from .peers.dial_log import DialLog
 from .peers.exchange import RequestServer
 from .peers.incarnations import Incarnations
 from .peers.links import LinkChanged
+from .peers.raft_exchange import HeartbeatRider
 from .peers.sessions import peer_sessions
 from .peers.transport import Transport
 from .raft.support import LinkState
@@ -301,6 +303,12 @@ class RunningNode:
         )
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
+        self._clock_skew = ClockSkew(
+            acknowledged_sent_at=replication.liveness.acknowledged_heartbeat_sent_at,
+            live_peers=replication.liveness.live_peers,
+            wall_clock_ms=self._parts.wall_clock_ms,
+            clock=context.clock,
+        )
         self.peer_service = PeerService(self._peer_handlers(), self.supervisor)
 
     def _peer_handlers(self) -> dict[str, PeerHandler]:
@@ -344,7 +352,8 @@ class RunningNode:
         self.membership.save_start()
         inbox, source = self.replication.inbox, self.snapshots.source
         server = peer_server or self.peer_service
-        leader, riders = self.gateway.leader, [self.topology_contact]  # a rider adds its fields to the heartbeats
+        leader = self.gateway.leader
+        riders: list[HeartbeatRider] = [self.topology_contact, self._clock_skew]  # they add fields to the heartbeats
         # Small Gets and Sets from other nodes arrive *packed*, and go straight to `leader.read_now` and `propose_now`.
         # Only those that it declines reach `server`, like all other requests.
         self.peering.start(server=server, groups=inbox, snapshots=source, riders=riders, packed_server=leader)
@@ -472,6 +481,7 @@ class RunningNode:
         for led in described.led_groups:
             led.voters_behind.update(self._catching_up.voters_behind(led.group))
         described.has_outdated_rules = self.is_ready and not self.topology_contact.are_rules_current()
+        described.clock_skew_s = self._clock_skew.skew_s()
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()

@@ -36,6 +36,9 @@ NAMES_SHOWN_MAX = 8
 
 STALLS_SHOWN_MAX = 3
 
+CLOCK_SKEW_S_MAX = 10.0
+"""A larger skew is reported. Synchronized clocks stay far below it, and credentials last far longer."""
+
 Problem: TypeAlias = tuple[cluster_pb2.ClusterHealth, str, str]
 """(health, reason for applications, message for people)."""
 
@@ -224,6 +227,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
         yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for hot keys
     yield from system_group_problems(report)
+    yield from clock_problems(report)
 
 
 def system_group_problems(report: ClusterReport) -> Iterator[Problem]:
@@ -264,6 +268,34 @@ def system_voters_text(report: ClusterReport) -> str:
 
     causes = [f"{cause}: {names(nodes)}" for cause, nodes in unable.items() if nodes]
     return "; ".join([f"its voters are {names(voters)}", *causes])
+
+
+def clock_problems(report: ClusterReport) -> Iterator[Problem]:
+    """Wall clocks that differ from the others. The cluster stays healthy, because its data does not need them (P7)."""
+    skewed = [
+        f"{node.name} ({skew_text(described.clock_skew_s)})"
+        for node in report.topology.nodes
+        if (described := report.descriptions.get(node.id)) and abs(described.clock_skew_s) > CLOCK_SKEW_S_MAX
+    ]
+    if skewed:
+        have = counted(skewed, "node has", "nodes have")
+        effects = "tokens, console sessions and certificates expire at the wrong time there, and logs are misdated"
+        yield HEALTHY, "CLOCK_SKEW", f"{have} a clock skew, so {effects}: {listed(skewed)}"
+
+
+def skew_text(skew_s: float) -> str:
+    """
+    >>> skew_text(45), skew_text(-600), skew_text(3_599.8), skew_text(-19_800), skew_text(400 * 86_400)
+    ('45 s ahead', '10 min behind', '1 h ahead', '5.5 h behind', '400 days ahead')
+    """
+    seconds, direction = abs(skew_s), "ahead" if skew_s > 0 else "behind"
+    if seconds < 120:
+        return f"{seconds:.0f} s {direction}"
+    if seconds < 59 * 60:
+        return f"{seconds / 60:.0f} min {direction}"
+    if seconds < 48 * 3_600:
+        return f"{seconds / 3_600:.2g} h {direction}"
+    return f"{seconds / 86_400:.0f} days {direction}"
 
 
 def partition_problems(report: ClusterReport) -> Iterator[Problem]:

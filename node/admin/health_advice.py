@@ -22,6 +22,7 @@ HEALTH_ADVICE = {
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
     "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
     "LINK_SLOW": "Give the node more bandwidth, or decommission it.",
+    "CLOCK_SKEW": "Synchronize the clock of that machine, for example with NTP. The data is not at risk.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "REPLICAS_DIFFER": "Check the records, then run `ringhold scrub --node NAME --rebuild` for the wrong node.",

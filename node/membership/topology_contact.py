@@ -62,7 +62,7 @@ class TopologyContact:
         elif not self.are_rules_current():
             heartbeat.epoch_with_users = self._reported_epoch
 
-    def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
+    def receive_heartbeat(self, _peer_id: str, heartbeat: Heartbeat) -> None:
         """Require the lease if a peer knows a newer epoch with users. If the peer is wrong, the leader grants it."""
         epoch, adopted = heartbeat.epoch_with_users, self._adopted
         if adopted is not None and epoch > adopted.epoch and not adopted.access.users:

@@ -59,7 +59,7 @@ class HeartbeatRider(Protocol):
     def complete_heartbeat(self, heartbeat: Heartbeat) -> None:
         """Add its fields to a heartbeat that is about to be sent."""
 
-    def receive_heartbeat(self, heartbeat: Heartbeat) -> None:
+    def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat, /) -> None:
         """Read its fields from a heartbeat, before the groups get it and so before it can give them a lease."""
 
 
@@ -223,6 +223,6 @@ class RaftExchange:
 
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         for rider in self._riders:
-            rider.receive_heartbeat(heartbeat)
+            rider.receive_heartbeat(peer_id, heartbeat)
         self._links.receive_heartbeat(peer_id, heartbeat)
         self._receiver.receive_heartbeat(peer_id, heartbeat)

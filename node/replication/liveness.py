@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import cache
 
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ...gossip.alignment import aligned_pause_s
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..raft.replica import Replica
@@ -97,6 +98,10 @@ class Liveness:
     def peers_fallen_behind(self) -> list[str]:
         """The live peers that announce that their replicas are behind."""
         return list(filter(self.is_peer_alive, self._support.peers_fallen_behind))
+
+    def acknowledged_heartbeat_sent_at(self, peer_id: str, heartbeat: Heartbeat) -> float | None:
+        """When this node sent the heartbeat that the peer's `heartbeat` acknowledges; None if unknown."""
+        return self._support.acknowledged_heartbeat_sent_at(peer_id, heartbeat)
 
     def _hears(self, peer_id: str, now: float) -> bool:
         """Whether the peer's heartbeats arrive. Unlike `is_peer_alive`, it ignores late acknowledgements."""

@@ -8,7 +8,7 @@ from ...api._internal.host.system import now_s
 
 
 def wall_clock_ms() -> int:
-    """Unix time, only for what outlasts a process: the expiry of tokens and sessions, and the age of a scrub."""
+    """Unix time, only for what outlasts a process (the expiry of credentials, a scrub's age) and to report its skew."""
     return time.time_ns() // 1_000_000
 
 

@@ -34,7 +34,7 @@ def show_health(
 
     Prints the health and its reasons on one line. Exit code 0 (`HEALTHY`) means that every partition has a leader and
     the configured number of working replicas, which vote, have a working disk and have caught up. This includes running
-    moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED` and `INDEX_FAILED`.
+    moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED`, `INDEX_FAILED` and `CLOCK_SKEW`.
 
     Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
     configured, or a restore is unfinished.

@@ -51,6 +51,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
+    yield from check_clocks(status)
     yield from check_healing(status)
     yield from of_partitions
     yield from of_indexes
@@ -80,11 +81,19 @@ def check_links(status: ClusterStatus, closed_addresses: Container[str]) -> Iter
 
 
 def check_health(status: ClusterStatus) -> Iterator[Finding]:
-    if not status.problems:
+    problems = [problem for problem in status.problems if problem.reason != "CLOCK_SKEW"]
+    if not problems:
         yield Finding("ok", "health", "every partition has a leader and all its replicas")
-    for problem in status.problems:
+    for problem in problems:
         advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
         yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
+
+
+def check_clocks(status: ClusterStatus) -> Iterator[Finding]:
+    """Report a clock skew. That is no warning, because a mere upgrade must not change the exit code."""
+    for problem in status.problems:
+        if problem.reason == "CLOCK_SKEW":
+            yield Finding("ok", "clocks", problem.message, HEALTH_ADVICE[problem.reason])
 
 
 def check_healing(status: ClusterStatus) -> Iterator[Finding]:

@@ -194,6 +194,10 @@ class NodeCollector:
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         is_ready = not self._node.reason_not_ready()
         yield gauge("ringhold_ready", "1 if the node is ready, as `/health/ready` reports it.", int(is_ready))
+        skew = (
+            "How far the node's wall clock is ahead of the median of all nodes. Tokens and certificates expire by it."
+        )
+        yield gauge("ringhold_clock_skew_seconds", skew, described.clock_skew_s)
         if described.HasField("certificate_expires_in_s"):
             expiry = "Time until the certificate of this node expires."
             yield gauge("ringhold_certificate_expires_in_seconds", expiry, described.certificate_expires_in_s)

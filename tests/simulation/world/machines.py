@@ -166,6 +166,7 @@ class Machine:
     """The feature level that a release needs to open the data directory."""
     takes_over_engine: bool = False
     """Whether the next start replaces the engine's id, because other nodes know a later generation of this node."""
+    wall_clock_offset_s: float = 0.0
     engine: MemoryEngine = field(init=False)
     mark: MemoryPositionStore = field(init=False)
     health_reports: list[bool] = field(default_factory=list)
@@ -342,7 +343,7 @@ class Machine:
             )
 
         parts = NodeParts(
-            wall_clock_ms=lambda: int(1000 * asyncio.get_running_loop().time()),
+            wall_clock_ms=lambda: int(1000 * (asyncio.get_running_loop().time() + self.wall_clock_offset_s)),
             engine=engine,
             progress=engine,
             device=self.device,

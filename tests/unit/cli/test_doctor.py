@@ -10,7 +10,7 @@ from support.node_certificates import CLUSTER, certificates
 from support.ports import free_ports
 
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
-from ringhold.node.cli.doctor.cluster import check_links, judge_engine
+from ringhold.node.cli.doctor.cluster import check_clocks, check_health, check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.datadir.directory import DataDirectory
 
@@ -122,3 +122,10 @@ def test_only_a_running_node_needs_its_ports_opened(reason: str, closed: list[st
     )
     status = ClusterStatus("c", "id", 1, nodes, (), problems=(HealthProblem(reason, ""),))
     assert len(list(check_links(status, closed))) == count
+
+
+def test_a_clock_skew_is_named_and_leaves_the_exit_code() -> None:
+    status = ClusterStatus("", "", 0, (), (), health="HEALTHY", problems=(HealthProblem("CLOCK_SKEW", "a is ahead"),))
+    health, clocks = *check_health(status), *check_clocks(status)
+    assert (health.level, clocks.level, clocks.message) == ("ok", "ok", "a is ahead")
+    assert "NTP" in clocks.advice

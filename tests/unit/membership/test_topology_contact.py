@@ -101,9 +101,9 @@ async def test_a_wrong_report_of_users_is_overruled_by_the_leader() -> None:
     """A report of an epoch that this node has passed counts for nothing."""
     leader = Leader()
     async with contact_with(leader, OPEN) as contact:
-        contact.receive_heartbeat(Heartbeat(epoch_with_users=OPEN.epoch))
+        contact.receive_heartbeat("peer", Heartbeat(epoch_with_users=OPEN.epoch))
         assert await is_current_after(contact, 1)
-        contact.receive_heartbeat(Heartbeat(epoch_with_users=2**64 - 1))
+        contact.receive_heartbeat("peer", Heartbeat(epoch_with_users=2**64 - 1))
         assert not await is_current_after(contact, 1)
         leader.epoch = OPEN.epoch
         assert await is_current_after(contact, 1)
