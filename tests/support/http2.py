@@ -1,6 +1,7 @@
 """The client's side of HTTP/2, as far as a gRPC call needs it: for clients that do what no gRPC library does."""
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ import hpack
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
-END_STREAM, END_HEADERS, ACK = 1, 4, 1
+END_STREAM, END_HEADERS, PADDED, PRIORITY, ACK = 1, 4, 8, 32, 1
 FRAME_BYTES = 16_384
 CLOSED_WINDOWS = bytes((0, 4, 0, 0, 0, 0))
 """The SETTINGS with which a server can send no messages."""
@@ -123,9 +124,11 @@ def prefix(length: int, *, is_compressed: bool = False) -> bytes:
 
 
 @asynccontextmanager
-async def http_connection(port: int, settings: bytes = b"", source: str = "127.0.0.1") -> AsyncIterator[HttpConnection]:
+async def http_connection(
+    port: int, settings: bytes = b"", source: str = "127.0.0.1", tls: ssl.SSLContext | None = None
+) -> AsyncIterator[HttpConnection]:
     """Connect to a port of this machine."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0))
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0), ssl=tls)
     connection = HttpConnection(reader, writer)
     writer.write(PREFACE)
     connection.send(SETTINGS, settings)

@@ -14,7 +14,7 @@ class Http2Config:
     """The size of a request message, before and after decompression."""
     anonymous_message_bytes_max: int = 4 * MIB
     header_bytes_max: int = 16 * KIB
-    """A call with more is refused. Twice as much closes the connection, because the library can't skip headers."""
+    """A call with more is refused."""
     streams_max: int = 256
     """Concurrent calls per connection. Clients queue the others."""
     window_bytes: int = 65_535

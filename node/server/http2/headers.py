@@ -1,6 +1,7 @@
 """Translates between HTTP/2 header fields and gRPC's metadata, timeouts and statuses ("gRPC over HTTP2"). No I/O."""
 
 import binascii
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -17,9 +18,13 @@ FIELD_OVERHEAD_BYTES = 32
 
 TIMEOUT_UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 TIMEOUT_DIGITS_MAX = 19
-"""The specification allows 8, but grpcio accepts as many as fit into an integer."""
+UNUSUAL_TIMEOUT = re.compile(rb" *+(\d++) *+([HMSmun]) *+")
+"""The specification allows 8 digits and no spaces, but grpcio accepts any number of both."""
 
-TRANSPORT_FIELDS = frozenset({b"te", b"content-type", b"content-length", b"grpc-encoding", b"grpc-accept-encoding"})
+FIELD_NAME = re.compile(rb"[a-z0-9!#$%&'*+.^_`|~-]+|:(authority|method|path|scheme|status)")
+SHOWN_NAME_BYTES_MAX = 64
+
+TRANSPORT_FIELDS = frozenset(b"te content-type content-length grpc-encoding grpc-accept-encoding grpc-timeout".split())
 UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 RESPONSE_HEADERS: Fields = ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -44,8 +49,12 @@ class RequestHeaders:
     encoding: str
 
 
-def size_of(fields: Fields) -> int:
+def size_of(fields: Iterable[tuple[bytes, bytes]]) -> int:
     return sum([len(name) + len(value) + FIELD_OVERHEAD_BYTES for name, value in fields])
+
+
+def too_much_metadata(bytes_max: int) -> InvalidCall:
+    return InvalidCall(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the metadata exceeds the limit of {bytes_max} bytes")
 
 
 def split_timeout(fields: Fields) -> tuple[Fields, float | None]:
@@ -54,37 +63,81 @@ def split_timeout(fields: Fields) -> tuple[Fields, float | None]:
     >>> split_timeout(((b"te", b"trailers"), (b"grpc-timeout", b"250m")))
     (((b'te', b'trailers'),), 0.25)
     """
-    for position, (name, value) in enumerate(fields):
+    position = len(fields)
+    for name, value in reversed(fields):  # the last one counts
+        position -= 1
         if name == b"grpc-timeout":
             digits = value[:-1]
             unit_s = TIMEOUT_UNITS_S.get(value[-1:])
-            if unit_s is None or len(digits) > TIMEOUT_DIGITS_MAX or not digits.isdigit():
-                raise InvalidCall(grpc.StatusCode.INTERNAL, "the header grpc-timeout is malformed")
-            return fields[:position] + fields[position + 1 :], int(digits) * unit_s
+            if unit_s is not None and len(digits) <= TIMEOUT_DIGITS_MAX and digits.isdigit():
+                timeout_s = int(digits) * unit_s
+            else:
+                timeout_s = parse_unusual_timeout(value)
+            return fields[:position] + fields[position + 1 :], timeout_s
     return fields, None
 
 
+def parse_unusual_timeout(value: bytes) -> float:
+    """Return the timeout in seconds. Raises InvalidCall.
+
+    >>> parse_unusual_timeout(b" 2 M")
+    120.0
+    """
+    match = UNUSUAL_TIMEOUT.fullmatch(value)
+    if match is None:
+        raise InvalidCall(grpc.StatusCode.INTERNAL, "the header grpc-timeout is malformed")
+    return min(float(match[1]), 10.0**TIMEOUT_DIGITS_MAX) * TIMEOUT_UNITS_S[match[2]]
+
+
 def parse_request(fields: Fields) -> RequestHeaders:
-    """Parse the headers of a call. A repeated header stays repeated in the metadata. Raises InvalidCall."""
+    """Parse the headers of a call. Raises InvalidCall.
+
+    Handlers get each value as it was sent, also one that HTTP/2 forbids, and a repeated header stays repeated.
+    """
     named = dict(fields)
     if named.get(b":method") != b"POST":
         raise InvalidCall(grpc.StatusCode.INTERNAL, "this port serves gRPC, whose method is POST", http_status=405)
-    if not named.get(b"content-type", b"").startswith(b"application/grpc"):
+    if not is_grpc(named):
         text = "this port serves gRPC, whose content type is application/grpc"
         raise InvalidCall(grpc.StatusCode.INTERNAL, text, http_status=415)
 
     metadata: list[tuple[str, str | bytes]] = []
     for name, value in fields:
+        if not FIELD_NAME.fullmatch(name):  # to ignore `Authorization` would let a certificate name another user
+            shown = name[:SHOWN_NAME_BYTES_MAX].decode("latin-1")
+            raise InvalidCall(grpc.StatusCode.INTERNAL, f"{shown!a} is not a valid header name in lower case")
+        if name in (b":method", b":path") and value != named[name]:  # a proxy may have checked the other one
+            raise InvalidCall(grpc.StatusCode.INTERNAL, f"the header {name.decode()} has two values")
         if name.startswith(b":") or name in TRANSPORT_FIELDS:
             continue
-        key = name.decode("latin-1")
-        if key.endswith("-bin"):  # a proxy may have joined repeated headers with commas
+        key = name.decode()
+        if not key.endswith("-bin"):
+            metadata.append((key, decode_text(value)))
+        elif value.startswith(b"\0"):  # grpcio's mark for a value that is not in base64
+            metadata.append((key, value[1:]))
+        else:  # a proxy may have joined repeated headers with commas
             metadata.extend((key, decode_binary(part)) for part in value.split(b","))
-        else:
-            metadata.append((key, value.decode("latin-1")))
     path = named.get(b":path", b"").decode("latin-1")
     encoding = named.get(b"grpc-encoding", b"identity").decode("latin-1")
     return RequestHeaders(path, tuple(metadata), encoding)
+
+
+def is_grpc(named: dict[bytes, bytes]) -> bool:
+    """Whether a POST is meant as a gRPC call.
+
+    grpcio serves any content type if the request has `te: trailers`. A browser may send that too, for any web page, but
+    then adds the page's `origin`.
+    """
+    if named.get(b"content-type", b"").startswith(b"application/grpc"):
+        return True
+    return named.get(b"te") == b"trailers" and b"origin" not in named
+
+
+def decode_text(value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value.decode("latin-1")
 
 
 def decode_binary(value: bytes) -> bytes:

@@ -236,18 +236,6 @@ async def test_a_deadline_counts_from_the_arrival_of_its_own_call(monkeypatch):
         assert (await client.status())[1] == OK
 
 
-async def test_headers_that_http2_forbids_are_logged(caplog):
-    """The client learns only that its stream was reset. A call that the client resets is not logged."""
-    async with server_with() as served, http_connection(served.port) as client:
-        client.call(1, GET, [("x-text", "a b")])
-        client.send(RST_STREAM, (1).to_bytes(4, "big"), stream=1)
-        await client.sync()
-        assert not caplog.records
-        client.call(3, GET, [("x-text", "a ")])
-        await client.frame_of(RST_STREAM)
-        assert "--grpc-server aio" in caplog.text
-
-
 async def test_the_calls_left_after_a_drain_end_with_a_status():
     """The server then waits for the client to disconnect, which shows that it has read all responses."""
     async with server_with() as served, grpc.aio.insecure_channel(f"127.0.0.1:{served.port}") as channel:
@@ -291,10 +279,20 @@ async def test_a_health_watch_that_is_not_read_delays_no_other():
 
 async def test_too_much_metadata_fails_only_its_call():
     async with server_with(header_bytes_max=64 * KIB) as served, http_connection(served.port) as client:
-        for stream, size in ((1, 64 * KIB), (3, 63 * KIB)):
+        for stream, size in ((1, 64 * KIB), (3, 300 * KIB), (5, 63 * KIB)):
             client.call(stream, GET, [("x-large", "x" * size)])
             client.message(stream, REQUEST)
-        assert statuses(await client.sync()) == {1: RESOURCE_EXHAUSTED, 3: OK}
+        assert statuses(await client.sync()) == {1: RESOURCE_EXHAUSTED, 3: RESOURCE_EXHAUSTED, 5: OK}
+
+
+async def test_unfinished_headers_count_as_buffers():
+    """They are not authenticated yet. A connection may have a quarter of the memory."""
+    async with server_with(buffer_bytes_max=40 * KIB) as served, http_connection(served.port) as client:
+        client.call(1, GET, [("x-large", "x" * 15 * KIB)])
+        client.message(1, REQUEST)
+        assert (await client.status())[1] == OK
+        client.send(HEADERS, literal("x-large", "x" * 15 * KIB), stream=3)
+        await wait_until(lambda: not served.server.state.connections)
 
 
 async def test_repeated_headers_are_kept():
@@ -325,6 +323,9 @@ async def test_a_client_may_cancel_calls_quickly():
         ("gzip", gzip.compress(bytes(300 * KIB + 1)), RESOURCE_EXHAUSTED),
         ("gzip", gzip.compress(b"cut")[:-3], INTERNAL),
         ("gzip", b"not gzip", INTERNAL),
+        ("gzip", gzip.compress(b"first") + gzip.compress(b"second"), INTERNAL),
+        ("gzip", b"", OK),
+        ("deflate", b"", OK),
         ("identity", b"", INTERNAL),
         ("snappy", b"", UNIMPLEMENTED),
     ],
