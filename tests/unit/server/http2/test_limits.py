@@ -338,6 +338,14 @@ async def test_compressed_messages(encoding, message, code):
         assert (await client.status())[1] == code
 
 
+async def test_a_compressed_request_may_arrive_whole_with_its_headers():
+    async with server_with() as served, http_connection(served.port) as client:
+        await client.sync()
+        client.call(1, GET, [("grpc-encoding", "gzip")])
+        client.message(1, gzip.compress(REQUEST), is_compressed=True)
+        assert (await client.status())[1] == OK
+
+
 async def test_a_request_that_is_not_grpc_is_told_so():
     fields = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "test")]
     async with server_with() as served, http_connection(served.port) as client:
