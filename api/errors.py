@@ -687,10 +687,10 @@ def error_for(
 def code_of(error: RingholdError) -> Code:
     """The gRPC code with which a node returns an error.
 
-    A node that is cut off gives up long before the deadline. Only UNAVAILABLE makes gRPC retry at another node, as it
-    does after a lost connection, whose outcome is unknown too.
+    A node that is cut off gives up long before the deadline, and only UNAVAILABLE makes gRPC retry at another node.
+    That is safe only for a write that has a request ID, so any other unknown outcome keeps DEADLINE_EXCEEDED.
     """
-    if error.reason == Reason.IN_DOUBT and "cut_off" in error.details:
+    if error.reason == Reason.IN_DOUBT and "cut_off" in error.details and "repeatable" in error.details:
         return Code.UNAVAILABLE
     return CODE_BY_REASON.get(error.reason, error.code)
 

@@ -248,6 +248,7 @@ class NodeServer:
             clock=clock,
             supervisor=node.supervisor,
             access=access,
+            warn=lambda *_, **__: None,
         )
         dispatcher.report_to(RequestObserver(node))
         self._topology_store = node.topology_store

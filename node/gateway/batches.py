@@ -16,7 +16,7 @@ import msgspec
 from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
-from ...api._internal.wire.status import to_operation_error
+from ...api._internal.wire.status import as_repeatable, to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -76,6 +76,7 @@ class BatchCommand(msgspec.Struct):
     anchor: int
     mutations_counted: int
     owner: bytes | None
+    has_callers_id: bool
     positions: list[int] = msgspec.field(default_factory=list)
     operations: list[bytes] = msgspec.field(default_factory=list)
     mutations: list[Mutation] = msgspec.field(default_factory=list)
@@ -120,6 +121,8 @@ class BatchInProgress:
         self._deadline = deadline
         self._results: list[kv_pb2.OperationResult] = []
         self._is_large = False
+        self._has_callers_id = False
+        """Whether the batch came with an id. Otherwise the gateway has made one."""
         self._callers_id = b""
         """The batch's id, unless it was generated and so cannot have been used for other operations."""
         self._commands: list[BatchCommand] = []
@@ -142,6 +145,7 @@ class BatchInProgress:
         if self._is_large:
             self._filling = Slice()
             await next_slice()
+        self._has_callers_id = bool(request.request_id)
         if request.request_id and not is_drawn(request.request_id):
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
@@ -150,7 +154,7 @@ class BatchInProgress:
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
-                if each.anchor in NO_ANCHORS and (request.request_id or not each.request_id.startswith(shared_id)):
+                if each.anchor in NO_ANCHORS and each.has_callers_id:
                     unanchored.setdefault(each.partition, []).append(each)
         anchoring = [(lacking, by_partition.pop(partition)) for partition, lacking in unanchored.items()]
         independent: list[BatchCommand] = []
@@ -232,8 +236,9 @@ class BatchInProgress:
         command = self._open.get(key)
         counted = command.mutations_counted if command else 0
         if command is None or counted % MUTATIONS_PER_COMMAND_MAX == 0:
+            has_callers_id = self._has_callers_id or bool(request.request_id)
             command = self._open[key] = BatchCommand(
-                partition, command_id(key[1], counted), request.anchor, counted, self._owner
+                partition, command_id(key[1], counted), request.anchor, counted, self._owner, has_callers_id
             )
             self._commands.append(command)
         command.mutations_counted += 1
@@ -398,7 +403,8 @@ class BatchInProgress:
             outcome = applied_outcome(applied, len(command.operations))
         except InDoubt as error:  # the client resolves each mutation by its own key
             for position, operation in zip(command.positions, command.operations, strict=True):
-                self._fail((position,), error.with_key(key_of(operation)))
+                doubt = error.with_key(key_of(operation))
+                self._fail((position,), as_repeatable(doubt) if command.has_callers_id else doubt)
         except RingholdError as error:
             self._fail(command.positions, error)
         else:

@@ -16,8 +16,10 @@ from typing import Any, Protocol, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
 
+from ...api._internal.wire.status import as_repeatable
 from ...api.errors import (
     CLUSTER_ID_KEY,
+    InDoubt,
     InvalidRequest,
     Overloaded,
     Reason,
@@ -31,6 +33,7 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
+from ..runtime.events import EventLog
 from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl, Handler
 from .access.caller import Caller
@@ -39,9 +42,10 @@ from .admission.admission import Admission
 from .admission.fair_share import FairShare, overloaded
 from .admission.field_count import check_field_count
 from .admission.unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
-from .methods import KV, METHODS, Method
+from .methods import KV, METHODS, Method, may_have_written
 from .metrics.call_counters import OK, CallCounters
 from .metrics.observer import EndedRequest, RequestObserver
+from .request_ids import RequestIds
 from .watch_call import WatchCall
 
 RESPONSE_MARGIN_S = 0.1
@@ -87,6 +91,7 @@ class Dispatcher:
         limits: Limits,
         clock: Clock,
         supervisor: Supervisor,
+        warn: EventLog,
         lifecycle: Lifecycle | None = None,
     ) -> None:
         self.is_starting = lifecycle is not None
@@ -98,6 +103,7 @@ class Dispatcher:
         self._fair_share = FairShare(limits.requests_in_flight_max)
         self._access = access
         self._reserved_names = ReservedNames(find=self._may_have_entries, clock=clock)
+        self._request_ids = RequestIds(limits=limits, counters=self.counters, clock=clock, warn=warn)
         self._check_ready = check_ready
         self._cluster_id = cluster_id
         self._accepted_cluster_id = ""
@@ -180,7 +186,7 @@ class Dispatcher:
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         method_counters = counters.methods[method.name]
         began_at = now = self._clock.now()
-        deadline, message, reason = 0.0, None, "CANCELLED"
+        deadline, message, request_id, reason = 0.0, None, b"", "CANCELLED"
         counters.in_flight += 1
         try:
             deadline = now + self._time_allowed_s(timeout_s)
@@ -213,6 +219,10 @@ class Dispatcher:
                 self._access.authorize(method, message, caller)
 
             handler = self._handler_for(method, request, caller) if method.for_unnamed else self.handlers[method]
+            if method.takes_request_id and caller.is_grpc:
+                request_id = self._request_ids.adopt(method, message, caller)
+                if request_id and not hasattr(message, "request_id"):
+                    handler = partial(handler, request_id=request_id)
             if method.kind == "change":
                 response = await self._access.run_change(method, message, caller, deadline, handler)
             elif user is None or not method.takes_user:
@@ -230,6 +240,8 @@ class Dispatcher:
             reason = OK
         except Exception as error:
             reason = error.reason if isinstance(error, RingholdError) else Reason.UNKNOWN
+            if request_id and isinstance(error, InDoubt):
+                raise self.count_error(method, as_repeatable(error)) from None
             raise self.count_error(method, error) from None
         finally:
             took_s = self._clock.now() - began_at
@@ -343,6 +355,8 @@ class Dispatcher:
             self._supervisor.report_request_error(method.name, error)
             error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         self.counters.count_failure(method.name, error.reason)
+        if isinstance(error, Overloaded):
+            self._request_ids.note_overload()
         return error
 
     async def _run_checked(
@@ -408,14 +422,6 @@ class Dispatcher:
                 # OVERLOADED would say that nothing was applied.
                 raise error_for(Reason.UNKNOWN, f"the request was processed, but {error}") from error
             raise
-
-
-def may_have_written(method: Method, request: object) -> bool:
-    if isinstance(request, kv_pb2.BatchRequest):
-        return any(not each.HasField("get") for each in request.operations)
-    if isinstance(request, kv_pb2.TransactRequest):
-        return any(not each.HasField("get") for each in (*request.then, *request.otherwise))
-    return method.mutates
 
 
 def size_of(message: bytes | Message) -> int:

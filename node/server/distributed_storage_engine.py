@@ -1,6 +1,7 @@
 """The simple interface, api.DistributedStorageEngine: Get, Set, Delete and GetByIndex.
 
-Each method translates its request to that of ringhold.v1.KV, and calls the gateway.
+Each method translates its request to that of ringhold.v1.KV, and calls the gateway. These messages have no request ID,
+so that of a write comes from a header (request_ids.py).
 """
 
 from ...api._internal.wire.merge import VALUE_END
@@ -26,18 +27,28 @@ class SimpleService:
         return engine_pb2.GetResponse(value=await self._gateway.get_value(request.key, deadline))
 
     async def set(
-        self, request: engine_pb2.SetRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: engine_pb2.SetRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        *,
+        request_id: bytes = b"",
     ) -> engine_pb2.SetResponse:
-        write = kv_pb2.SetRequest(key=request.key, value=request.value)
+        write = kv_pb2.SetRequest(key=request.key, value=request.value, request_id=request_id)
         if request.index or request.index_value:
             write.indexes.add(name=request.index, value=request.index_value)
         await self._gateway.mutate(write, deadline, user)
         return engine_pb2.SetResponse()
 
     async def delete(
-        self, request: engine_pb2.DeleteRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: engine_pb2.DeleteRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        *,
+        request_id: bytes = b"",
     ) -> engine_pb2.DeleteResponse:
-        await self._gateway.mutate(kv_pb2.DeleteRequest(key=request.key), deadline, user)
+        await self._gateway.mutate(kv_pb2.DeleteRequest(key=request.key, request_id=request_id), deadline, user)
         return engine_pb2.DeleteResponse()
 
     async def get_by_index(

@@ -97,6 +97,8 @@ class Method(AccessPolicy):
     kind: Literal["unary", "change", "stream", "watch"] = "unary"
     takes_user: bool = False
     """The outcome of a request is stored for its user, or the response depends on the user."""
+    takes_request_id: bool = False
+    """A write can have a request ID (request_ids.py). If its message has no such field, the handler has the keyword."""
     batch_field: str = ""
     """The field of an `Operation` that has this request in a batch or a transaction, with the same permission."""
     lane: Literal["writes", "batches", "queries"] | None = None
@@ -132,6 +134,7 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
 READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
 
 mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
+identified_mutation = partial(mutation, takes_request_id=True)
 administration = partial(Method, is_for_operators=True, is_rate_limited=False)
 """A method without a rate limit: clients need the topology, and administrators must be able to undo a limit."""
 
@@ -139,16 +142,18 @@ administration = partial(Method, is_for_operators=True, is_rate_limited=False)
 OPERATIONS: Final = (
     Method(f"{KV}/Get", kv_pb2.GetRequest, lambda node: node.gateway.get, check=READS, batch_field="get"),
     # The index entries of a Set need no `check_lists`: only `Limits.check_indexes` reads them, up to the limit.
-    mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
-             check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
-    mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
-             check=rights.check_write, batch_field="delete"),
-    mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
-             check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
-    mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate, check=WRITES, batch_field="touch"),
+    identified_mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
+                        check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
+    identified_mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
+                        check=rights.check_write, batch_field="delete"),
+    identified_mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
+                        check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
+    identified_mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate,
+                        check=WRITES, batch_field="touch"),
     # Patch needs the read permission because its refusals reveal the value. `check_patch` counts its list first.
-    mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
-             check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch", long_list_reason=Reason.PATCH_INVALID),
+    identified_mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
+                        check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch",
+                        long_list_reason=Reason.PATCH_INVALID),
 )
 """The methods on one record, which can also be a part of a batch or a transaction."""
 
@@ -157,11 +162,12 @@ OPERATION_CHECKS: Final = {method.batch_field: method.check for method in OPERAT
 METHODS: Final = {method.name: method for method in (
     *OPERATIONS,
     Method(f"{KV}/Batch", kv_pb2.BatchRequest, lambda node: node.gateway.batch,
-           check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, lane="batches",
+           check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, takes_request_id=True, lane="batches",
            check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
-    mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
-             check=rights.needs_for_transaction(OPERATION_CHECKS), check_without_owners=rights.check_first_key,
-             check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
+    identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
+                        check=rights.needs_for_transaction(OPERATION_CHECKS),
+                        check_without_owners=rights.check_first_key,
+                        check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: deprecated.resolve(node.gateway.resolve),
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
@@ -200,10 +206,10 @@ METHODS: Final = {method.name: method for method in (
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
              long_list_reason=Reason.PATCH_INVALID),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
-    mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
-             check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
-             check_lists=lambda request, _: check_order_length(request.order_by),
-             long_list_reason=Reason.PATCH_INVALID),
+    identified_mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
+                        check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
+                        check_lists=lambda request, _: check_order_length(request.order_by),
+                        long_list_reason=Reason.PATCH_INVALID),
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
@@ -292,9 +298,10 @@ METHODS: Final = {method.name: method for method in (
            check=anybody, takes_user=True),
 
     Method(f"{SIMPLE}/Get", engine_pb2.GetRequest, lambda node: SimpleService(node.gateway).get, check=READS),
-    mutation(f"{SIMPLE}/Set", engine_pb2.SetRequest, lambda node: SimpleService(node.gateway).set, check=WRITES),
-    mutation(f"{SIMPLE}/Delete", engine_pb2.DeleteRequest, lambda node: SimpleService(node.gateway).delete,
-             check=WRITES),
+    identified_mutation(f"{SIMPLE}/Set", engine_pb2.SetRequest, lambda node: SimpleService(node.gateway).set,
+                        check=WRITES),
+    identified_mutation(f"{SIMPLE}/Delete", engine_pb2.DeleteRequest, lambda node: SimpleService(node.gateway).delete,
+                        check=WRITES),
     Method(f"{SIMPLE}/GetByIndex", engine_pb2.GetByIndexRequest, lambda node: SimpleService(node.gateway).get_by_index,
            check=lambda user, request: rights.require(user, Right.QUERY, request.index.encode()),
            takes_user=True, lane="queries"),
@@ -303,6 +310,14 @@ METHODS: Final = {method.name: method for method in (
 
 METRICS: Final = AccessPolicy("/metrics", check=needs(Right.METRICS), is_rate_limited=False, is_diagnostic=True)
 """A page of the HTTP port. It does not pass the dispatcher, because it must be served while the node is not ready."""
+
+
+def may_have_written(method: Method, request: object) -> bool:
+    if isinstance(request, kv_pb2.BatchRequest):
+        return any(not each.HasField("get") for each in request.operations)
+    if isinstance(request, kv_pb2.TransactRequest):
+        return any(not each.HasField("get") for each in (*request.then, *request.otherwise))
+    return method.mutates
 
 
 def handlers_of(node: Backends) -> dict[Method, Any]:

@@ -60,7 +60,8 @@ def dispatcher_of(handlers: Mapping[Method, Any], **given: Any) -> Dispatcher:
         clock=clock,
     )
     usual = {"check_ready": always_ready, "cluster_id": lambda: CLUSTER_ID, "limits": Limits(), "clock": clock}
-    return Dispatcher(handlers=handlers, access=access, **{**usual, "supervisor": Supervisor(fail, fail), **given})
+    usual |= {"supervisor": Supervisor(fail, fail), "warn": lambda *_, **__: None}
+    return Dispatcher(handlers=handlers, access=access, **{**usual, **given})
 
 
 @dataclass

@@ -7,6 +7,10 @@ clients must agree on the ids: a client that got no answer to a batch uses them 
 REQUEST_ID_BYTES = 16
 """The size of the random ids that clients and gateways create."""
 
+REQUEST_ID_KEY = "ringhold-request-id"
+REQUEST_ID_PATTERN = "[0-9a-fA-F]{2}(-?[0-9a-fA-F]{2}){0,67}"
+"""The header that has a request id as text, in REST and in gRPC, and its syntax: hexadecimal digits, or a UUID."""
+
 DRAWN_MARK = b"\xffRh\x01"
 """Ends a *drawn* id: one that a Python client has generated at random, and that the application has not chosen.
 
@@ -27,6 +31,15 @@ NEW_UNIQUE_VALUES_MAX = 1_024
 
 COMMAND_NUMBER_BYTES_MAX = 4
 """The maximum length of the suffix that `command_id` adds: a slash and at most three digits."""
+
+
+def request_id_of(text: str) -> bytes:
+    """The id in a text that matches REQUEST_ID_PATTERN.
+
+    >>> request_id_of("4a-4B")
+    b'JK'
+    """
+    return bytes.fromhex(text.replace("-", ""))
 
 
 def command_id(request_id: bytes, mutation: int) -> bytes:

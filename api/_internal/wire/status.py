@@ -45,6 +45,13 @@ class FailedCall(Protocol):
     def details(self) -> str | None: ...
 
 
+def as_repeatable(error: RingholdError) -> RingholdError:
+    """The error of a write whose caller has given it a request ID, and may therefore retry it. See `code_of`."""
+    if error.reason != Reason.IN_DOUBT or "cut_off" not in error.details:
+        return error
+    return error_for(error.reason, error.message, {**error.details, "repeatable": "true"})
+
+
 def to_status(error: RingholdError) -> Status:
     """Converts an error to a google.rpc.Status with all of its details."""
     status = Status(code=code_of(error), message=error.message)

@@ -10,6 +10,8 @@ from urllib.parse import quote
 
 import grpc
 
+from ....api._internal.wire.commands import REQUEST_ID_KEY
+
 Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
 Metadata: TypeAlias = Iterable[tuple[str, str | bytes]]
 
@@ -25,6 +27,12 @@ FIELD_NAME = re.compile(rb"[a-z0-9!#$%&'*+.^_`|~-]+|:(authority|method|path|sche
 SHOWN_NAME_BYTES_MAX = 64
 
 TRANSPORT_FIELDS = frozenset(b"te content-type content-length grpc-encoding grpc-accept-encoding grpc-timeout".split())
+
+REQUEST_ID_FIELD = REQUEST_ID_KEY.encode()
+REQUEST_ID_TEXT_BYTES_MAX = 256
+"""A longer request ID is invalid. It stays among the other fields, whose total size is limited."""
+
+TRANSPORT_FIELDS = frozenset({b"te", b"content-type", b"content-length", b"grpc-encoding", b"grpc-accept-encoding"})
 UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 RESPONSE_HEADERS: Fields = ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -87,6 +95,18 @@ def parse_unusual_timeout(value: bytes) -> float:
     if match is None:
         raise InvalidCall(grpc.StatusCode.INTERNAL, "the header grpc-timeout is malformed")
     return min(float(match[1]), 10.0**TIMEOUT_DIGITS_MAX) * TIMEOUT_UNITS_S[match[2]]
+
+
+def split_request_id(fields: Fields) -> tuple[Fields, bytes | None]:
+    """Return the other fields, and the value of the request ID's header, which differs from call to call.
+
+    >>> split_request_id(((b"te", b"trailers"), (b"ringhold-request-id", b"0aff")))
+    (((b'te', b'trailers'),), b'0aff')
+    """
+    for position, (name, value) in enumerate(fields):
+        if name == REQUEST_ID_FIELD and len(value) <= REQUEST_ID_TEXT_BYTES_MAX:
+            return fields[:position] + fields[position + 1 :], value
+    return fields, None
 
 
 def parse_request(fields: Fields) -> RequestHeaders:

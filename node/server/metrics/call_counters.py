@@ -33,6 +33,7 @@ class CallCounters:
     failed: Counter[tuple[str, str]] = field(default_factory=Counter)
     in_flight: int = 0
     direct_connections: int = 0
+    repeated_without_id: int = 0
 
     def count_failure(self, method: str, reason: str) -> None:
         """Count a failure. An unknown reason counts as UNKNOWN, so that peers can't add series to the metrics."""

@@ -146,6 +146,8 @@ class NodeCollector:
         yield counter("ringhold_request_errors", failed, errors, labels=["reason"])
         limited = "Requests refused by a limit of the user's roles."
         yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["rate"])
+        repeated = "Writes that gRPC repeated although they have no request ID."
+        yield counter("ringhold_writes_repeated_without_id", repeated, self._calls.repeated_without_id)
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
         yield gauge("ringhold_direct_connections", "Open direct client connections.", self._calls.direct_connections)
         watches = self._node.gateway.watches

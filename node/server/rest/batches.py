@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes, parse_token
+from ....api._internal.wire.commands import request_id_of
 from ....api._internal.wire.status import from_operation_error
 from ....api._internal.wire.transactions import OPERATOR_SIGNS, TRANSACTION_OPERATIONS_MAX, Operator
 from ....api.errors import InvalidRequest, Reason
@@ -28,7 +29,6 @@ from .records import (
     anchor_missing,
     merge_warnings,
     mutation_json,
-    request_id_of,
 )
 from .values import Model, decode_json, only_one, raw_bytes
 

@@ -18,6 +18,7 @@ from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_b
 from ....api._internal.documents.merge_patch import SUMS_MAX
 from ....api._internal.durations import DURATION, NEVER, parse_ttl
 from ....api._internal.indexes.index_values import IndexValue, encode_index_value
+from ....api._internal.wire.commands import REQUEST_ID_PATTERN, request_id_of
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.limits import KIB, TTL_MS_MAX, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -60,7 +61,7 @@ RequestId: TypeAlias = Annotated[
     str,
     text(
         "Idempotency key: up to 64 bytes in hexadecimal, or a UUID. Requires an anchor.",
-        "[0-9a-fA-F]{2}(-?[0-9a-fA-F]{2}){0,67}",
+        REQUEST_ID_PATTERN,
     ),
 ]
 Anchor: TypeAlias = Annotated[
@@ -181,10 +182,6 @@ class TransactionParameters(BatchParameters, kw_only=True):
         if self.request_id and not self.anchor:
             raise anchor_missing(f"the header {ANCHOR}")
         return {"request_id": request_id_of(self.request_id), "anchor": self.anchor}
-
-
-def request_id_of(text: str) -> bytes:
-    return bytes.fromhex(text.replace("-", ""))
 
 
 def anchor_missing(where: str) -> InvalidRequest:

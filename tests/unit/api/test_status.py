@@ -13,6 +13,7 @@ from google.rpc.status_pb2 import Status
 from support.fake_server import FakeCluster, Fault, fake_cluster
 
 from ringhold.api._internal.wire.status import (
+    as_repeatable,
     from_operation_error,
     from_rpc_error,
     from_status,
@@ -222,10 +223,18 @@ def test_errors_are_subclasses_of_built_in_exceptions() -> None:
     assert str(error_for("KEY_NOT_FOUND", "no such key")) == "no such key"
 
 
-@pytest.mark.parametrize(("details", "code"), [({}, Code.DEADLINE_EXCEEDED), ({"cut_off": "true"}, Code.UNAVAILABLE)])
-def test_in_doubt_is_retryable_only_from_a_node_that_is_cut_off(details: dict[str, str], code: Code) -> None:
+@pytest.mark.parametrize(
+    ("details", "has_id", "code"),
+    [
+        ({}, True, Code.DEADLINE_EXCEEDED),
+        ({"cut_off": "true"}, False, Code.DEADLINE_EXCEEDED),
+        ({"cut_off": "true"}, True, Code.UNAVAILABLE),
+    ],
+)
+def test_in_doubt_is_retryable_only_with_an_id_and_from_a_node_that_is_cut_off(details, has_id, code) -> None:
     """With either code, a client learns from the reason that the outcome is unknown."""
-    status = to_status(InDoubt("IN_DOUBT", "m", details).with_key(b"k"))
+    error = InDoubt("IN_DOUBT", "m", details).with_key(b"k")
+    status = to_status(as_repeatable(error) if has_id else error)
     assert status.code == code
     assert isinstance(from_status(status), InDoubt)
 

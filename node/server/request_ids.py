@@ -1,0 +1,104 @@
+"""Finds the request ID of a write that arrives over gRPC, in its message or else in the header REQUEST_ID_KEY (P3).
+
+gRPC repeats a call with the same headers, so an interceptor that adds the header makes a retry policy safe for writes.
+A call that changes nothing ignores the header. See docs/reference/grpc.md.
+"""
+
+import re
+from math import inf
+from typing import Any
+
+from ...api._internal.wire.commands import REQUEST_ID_KEY, REQUEST_ID_PATTERN, request_id_of
+from ...api.errors import InvalidRequest, Reason
+from ...api.limits import Limits
+from ...api.proto.ringhold.v1 import kv_pb2
+from ..runtime.clock import Clock
+from ..runtime.events import EventLog
+from ..runtime.log_limit import LogRateLimit
+from .access.caller import Caller
+from .methods import Method, may_have_written
+from .metrics.call_counters import CallCounters
+
+PREVIOUS_ATTEMPTS_KEY = "grpc-previous-rpc-attempts"
+"""The header that gRPC adds to every attempt of a call but the first."""
+
+OVERLOAD_LASTS_S = 10.0
+"""For this time after a refusal, a repeated write is no evidence of an unsafe retry policy."""
+
+REMEDY = (
+    f"a write that is retried after UNAVAILABLE can be applied twice: add the header {REQUEST_ID_KEY} to every call, "
+    "or retry writes only after RESOURCE_EXHAUSTED"
+)
+
+_REQUEST_ID = re.compile(REQUEST_ID_PATTERN)
+
+
+class RequestIds:
+    """Gives writes the ID in their header, and reports those that gRPC repeats without one."""
+
+    def __init__(self, *, limits: Limits, counters: CallCounters, clock: Clock, warn: EventLog) -> None:
+        self._limits = limits
+        self._counters = counters
+        self._clock = clock
+        self._warn = warn
+        self._log_limit = LogRateLimit()
+        self._overloaded_until = -inf
+
+    def adopt(self, method: Method, request: Any, caller: Caller) -> bytes:
+        """Return the ID of a request of a method that `takes_request_id`; empty if it has none.
+
+        An ID from the header is also put into the request, if that has the field. Raises InvalidRequest.
+        """
+        own_id: bytes | None = getattr(request, "request_id", None)
+        if own_id:
+            return own_id
+        if not may_have_written(method, request):
+            return b""
+
+        texts, is_repeated = [], False
+        for name, value in caller.headers:
+            if name == REQUEST_ID_KEY:
+                texts.append(value)
+            elif name == PREVIOUS_ATTEMPTS_KEY:
+                is_repeated = True
+        if not texts:
+            if is_repeated and lacks_request_id(method, request):
+                self._report_repetition(method, caller)
+            return b""
+
+        request_id = self._parse(texts)
+        if own_id is not None:
+            request.request_id = request_id
+        return request_id
+
+    def note_overload(self) -> None:
+        """Note that this node has refused a call with RESOURCE_EXHAUSTED, after which any write may be retried."""
+        self._overloaded_until = self._clock.now() + OVERLOAD_LASTS_S
+
+    def _parse(self, texts: list[str | bytes]) -> bytes:
+        text = str(texts[0])
+        if len(texts) > 1 or not _REQUEST_ID.fullmatch(text):
+            message = f"the header {REQUEST_ID_KEY} must occur once, with up to 64 bytes in hexadecimal or with a UUID"
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+        request_id = request_id_of(text)
+        self._limits.check_request_id(request_id)
+        return request_id
+
+    def _report_repetition(self, method: Method, caller: Caller) -> None:
+        self._counters.repeated_without_id += 1
+        now = self._clock.now()
+        if now >= self._overloaded_until:
+            name = caller.name
+            self._log_limit.log(
+                self._warn, "write_repeated_without_id", name, now, caller=name, method=method.name, remedy=REMEDY
+            )
+
+
+def lacks_request_id(method: Method, request: Any) -> bool:
+    """Whether a request is a write that could have an ID, and has none in its message."""
+    if not method.takes_request_id or getattr(request, "request_id", b""):
+        return False
+    if isinstance(request, kv_pb2.BatchRequest):  # each write can have an ID of its own
+        kinds = ((each, each.WhichOneof("kind")) for each in request.operations)
+        return any(kind not in (None, "get") and not getattr(each, kind or "").request_id for each, kind in kinds)
+    return may_have_written(method, request)
