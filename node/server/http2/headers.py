@@ -38,6 +38,11 @@ UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 RESPONSE_HEADERS: Fields = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 STATUS_OK: Fields = ((b"grpc-status", b"0"),)
 
+PROXY_BUFFER_BYTES = 4_000
+"""nginx reads a response's headers into one page of memory, and counts larger ones as a failure of the node."""
+RETRIED_STATUSES = frozenset({(b"grpc-status", b"8"), (b"grpc-status", b"14")})
+"""RESOURCE_EXHAUSTED and UNAVAILABLE."""
+
 
 class InvalidCall(Exception):
     """A call violates the protocol or a limit. `http_status` is not 200 if the request is not gRPC at all."""
@@ -190,3 +195,11 @@ def encode_status(code: grpc.StatusCode, details: str, metadata: Metadata = ()) 
             message = message[:-1] + message[-1].replace(" ", "%20")
         status.append(("grpc-message", message))
     return encode_metadata([*status, *metadata])
+
+
+def needs_own_frame(status: Fields) -> bool:
+    """Whether the status of a call without a response must follow the headers, instead of being part of them.
+
+    Clients don't retry a call that has received headers, so the statuses of retry policies never do.
+    """
+    return status[0] not in RETRIED_STATUSES and size_of(status) > PROXY_BUFFER_BYTES

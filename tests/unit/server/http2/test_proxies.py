@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 
+import grpc
 import hpack
 import pytest
 from support.call_server import dispatcher_of
@@ -37,6 +38,11 @@ async def metadata_of(_, context):
     return repr(dict(context.invocation_metadata())).encode()
 
 
+async def fail(request, context):
+    code, size = request.decode().split()
+    await context.abort(grpc.StatusCode[code], "x" * int(size))
+
+
 async def get_later(_request, _deadline):
     await asyncio.sleep(0)
     return kv_pb2.GetResponse()
@@ -47,7 +53,7 @@ async def connected():
     """Yields a client, and the server's side of its connection."""
     server = Http2Server(Http2Config())
     server.add_generic_rpc_handlers(client_services(dispatcher_of({METHODS[f"{KV}/Get"]: get_later})))
-    add_service(server, unary={"Metadata": metadata_of}, stream={"EchoAll": echo_all})
+    add_service(server, unary={"Metadata": metadata_of, "Fail": fail}, stream={"EchoAll": echo_all})
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     try:
@@ -142,6 +148,18 @@ async def test_a_request_that_has_ended_is_not_reset():
         assert (await client.status())[1] == OK
         assert await client.sync() == []
         assert not connection._early_answers
+
+
+@pytest.mark.parametrize(
+    ("status", "is_in_headers"), [(b"NOT_FOUND 3900", True), (b"NOT_FOUND 4000", False), (b"UNAVAILABLE 4000", True)]
+)
+async def test_a_long_status_follows_the_headers_unless_clients_retry_it(status, is_in_headers):
+    """nginx has 4 KiB for the headers of a response."""
+    async with connected() as (client, _):
+        client.call(1, f"/{SERVICE}/Fail")
+        client.message(1, status)
+        frames = [each.headers for each in await client.sync() if each.kind == HEADERS]
+    assert ["grpc-status" in each for each in frames] == ([True] if is_in_headers else [False, True])
 
 
 async def test_a_client_learns_that_its_headers_could_not_be_decoded():
