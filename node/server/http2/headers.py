@@ -26,13 +26,11 @@ UNUSUAL_TIMEOUT = re.compile(rb" *+(\d++) *+([HMSmun]) *+")
 FIELD_NAME = re.compile(rb"[a-z0-9!#$%&'*+.^_`|~-]+|:(authority|method|path|scheme|status)")
 SHOWN_NAME_BYTES_MAX = 64
 
-TRANSPORT_FIELDS = frozenset(b"te content-type content-length grpc-encoding grpc-accept-encoding grpc-timeout".split())
-
 REQUEST_ID_FIELD = REQUEST_ID_KEY.encode()
 REQUEST_ID_TEXT_BYTES_MAX = 256
 """A longer request ID is invalid. It stays among the other fields, whose total size is limited."""
 
-TRANSPORT_FIELDS = frozenset({b"te", b"content-type", b"content-length", b"grpc-encoding", b"grpc-accept-encoding"})
+TRANSPORT_FIELDS = frozenset(b"te content-type content-length grpc-encoding grpc-accept-encoding grpc-timeout".split())
 UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 RESPONSE_HEADERS: Fields = ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -108,7 +106,9 @@ def split_request_id(fields: Fields) -> tuple[Fields, bytes | None]:
     >>> split_request_id(((b"te", b"trailers"), (b"ringhold-request-id", b"0aff")))
     (((b'te', b'trailers'),), b'0aff')
     """
-    for position, (name, value) in enumerate(fields):
+    position = len(fields)
+    for name, value in reversed(fields):  # the call appends it to its metadata, so repeated ones keep their order
+        position -= 1
         if name == REQUEST_ID_FIELD and len(value) <= REQUEST_ID_TEXT_BYTES_MAX:
             return fields[:position] + fields[position + 1 :], value
     return fields, None
