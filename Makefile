@@ -537,7 +537,7 @@ dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ ou
 
 .PHONY: languages-test
 languages-test: installed languages-tools ## Run the Go, Node.js and Java examples, and their channels while nodes fail, also behind nginx.
-	$(PYTEST) --timeout=900 tests/external/languages/test_languages.py tests/external/languages/test_situations.py
+	$(PYTEST) --timeout=900 $(addprefix tests/external/languages/,test_languages.py test_attempts.py test_situations.py)
 
 .PHONY: grpc-test
 grpc-test: installed ## The gRPC server under h2spec, gRPC's interop cases, and floods against its memory budget (needs Go).

@@ -1,27 +1,40 @@
 // Connects to all nodes of a cluster with grpc-js. See docs/guide/other-languages.md.
+import { randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 
-const FILES = ["api/distributed_storage_engine.proto", "ringhold/v1/kv.proto"];
+const FILES = ["api/distributed_storage_engine.proto", "ringhold/v1/kv.proto", "ringhold/v1/queries.proto"];
 const includeDirs = [fileURLToPath(new URL("../../api/proto", import.meta.url))];
 const { api, ringhold } = grpc.loadPackageDefinition(loadSync(FILES, { includeDirs, longs: String, defaults: true }));
+export const SERVICES = { store: api.DistributedStorageEngine, kv: ringhold.v1.KV, queries: ringhold.v1.Queries };
 
-/** Clients of both services on one channel. Takes a DNS name with a port, or IPv4 addresses separated by commas. */
-export function connect(endpoints, serviceConfig, options = {}) {
+/**
+ * Returns a client for each of the SERVICES. They share a channel that retries writes as well as reads, and give each
+ * call a request ID. Takes a DNS name with a port, or IPv4 addresses separated by commas.
+ */
+export function connect(endpoints) {
   const target = endpoints.includes(",") ? `ipv4:${endpoints}` : `dns:///${endpoints}`;
   const credentials = grpc.credentials.createInsecure();
   const channel = new grpc.Channel(target, credentials, {
-    "grpc.service_config": serviceConfig,
+    "grpc.service_config": readFileSync(new URL("../service-config-with-ids.json", import.meta.url), "utf8"),
     "grpc-node.retry_max_attempts_limit": 15,
+    "grpc.per_rpc_retry_buffer_size": 4 << 20,
     "grpc.keepalive_time_ms": 10_000,
     "grpc.keepalive_timeout_ms": 3_000,
     "grpc.enable_http_proxy": 0,
-    ...options,
   });
-  const store = new api.DistributedStorageEngine(target, credentials, { channelOverride: channel });
-  const kv = new ringhold.v1.KV(target, credentials, { channelOverride: channel });
-  return { channel, store, kv };
+  // The interceptors of a call would replace those of its client, but a transformer always runs.
+  const options = { channelOverride: channel, callInvocationTransformer: addRequestId };
+  const clients = Object.entries(SERVICES).map(([name, Service]) => [name, new Service(target, credentials, options)]);
+  return { ...Object.fromEntries(clients), close: () => channel.close() };
+}
+
+function addRequestId(properties) {
+  const metadata = properties.metadata.clone();
+  if (metadata.get("ringhold-request-id").length === 0) metadata.set("ringhold-request-id", randomUUID());
+  return { ...properties, metadata };
 }
 
 /** Calls a unary method with a deadline, and returns a promise of the response. */

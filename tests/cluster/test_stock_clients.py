@@ -1,15 +1,11 @@
 """Plain gRPC stubs can rely on any node, with the channel of docs/guide/other-languages.md (P6)."""
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from support.stock_clients import GUIDE_CONFIG, ROUND_ROBIN, Situations, StockClient, guide_block, situations, summarize
+from support.stock_clients import PLAIN_STUBS, ROUND_ROBIN, WITH_IDS, Situations, StockClient, situations, summarize
 
 pytestmark = pytest.mark.long
-
-COMMAND = [sys.executable, str(Path(__file__).with_name("programs") / "plain_stubs.py"), guide_block("python")]
 
 
 @pytest.fixture(scope="module")
@@ -20,18 +16,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Situations]:
 
 @pytest.fixture
 def guided(cluster: Situations) -> StockClient:
-    return StockClient("the guide's config", COMMAND, cluster.endpoints, GUIDE_CONFIG)
+    return StockClient("the guide's channel", PLAIN_STUBS, cluster.endpoints, WITH_IDS)
 
 
 @pytest.fixture
 def plain(cluster: Situations) -> StockClient:
     """It has neither health checks nor a retry policy."""
-    return StockClient("round_robin", COMMAND, cluster.endpoints, ROUND_ROBIN)
+    return StockClient("round_robin", PLAIN_STUBS, cluster.endpoints, ROUND_ROBIN)
 
 
 def test_a_burst_waits(cluster: Situations) -> None:
     """5,000 concurrent Sets on one connection succeed without a retry policy."""
-    assert summarize(cluster.burst(StockClient("one node", COMMAND, [cluster.nodes[0].grpc], ROUND_ROBIN))) == {}
+    assert summarize(cluster.burst(StockClient("one node", PLAIN_STUBS, [cluster.nodes[0].grpc], ROUND_ROBIN))) == {}
 
 
 def test_a_rolling_restart_fails_no_call(cluster: Situations, plain: StockClient, guided: StockClient) -> None:

@@ -10,12 +10,11 @@ from releases.rolling_upgrades import replace_nodes, run_command
 from support.changing_cluster import changing_cluster
 from support.nodes import wait_until
 from support.releases import FORMAT_7
-from support.stock_clients import GUIDE_CONFIG, ClientProcess, StockClient, guide_block, summarize
+from support.stock_clients import GUIDE_CONFIG, PLAIN_STUBS, ClientProcess, StockClient, summarize
 
 pytestmark = pytest.mark.long
 
 TESTS = Path(__file__).parents[1]
-PLAIN_STUBS = [sys.executable, str(TESTS / "cluster" / "programs" / "plain_stubs.py"), guide_block("python")]
 PAUSE_MS = 200
 CANCELLED_BY_GRPCIO = (1, "CANCELLED")
 """The code and the message. The current server has another message."""

@@ -1,18 +1,23 @@
 """Runs stock gRPC clients against real nodes in the situations of docs/guide/other-languages.md (P6).
 
-A client is a program in any language, with the arguments `ENDPOINTS SERVICE_CONFIG MODE NUMBER`. It opens one channel
-as the guide says, and prints the line `SERVICE/METHOD BEGAN_MS CODE MESSAGE` for each call, with the Unix time and the
-numeric status. The services are called `store` and `kv`. The modes are:
+A client is a program in any language, with the arguments `ENDPOINTS SERVICE_CONFIG MODE NUMBER`. If SERVICE_CONFIG is
+empty, it opens its channel with the function of the guide. Otherwise the channel has that config and no interceptor.
+
+In two modes, it prints the line `SERVICE/METHOD BEGAN_MS CODE MESSAGE` for each call, with the Unix time and the
+numeric status. The services are called `store` and `kv`.
 
 * `burst`: for each service, start NUMBER Sets at once, with a deadline of 120 s.
 * `load`: until stdin ends, four workers for each service call Set, Get, GetByIndex and Delete for a new key, with a
   deadline of 10 s, and then pause for NUMBER milliseconds. After a failure, a worker goes on with the next key.
+
+In the mode `remote`, it makes the calls that a test sends to it; see external/languages/remote.py.
 """
 
 import json
 import re
 import signal
 import subprocess
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +32,11 @@ from .isolation import PeerLinks, peer_links
 from .nodes import FEW_PARTITIONS, NodeProcess, run_ringhold, running_nodes, wait_until
 from .ports import free_ports
 
-GUIDE = (Path(__file__).resolve().parents[2] / "docs" / "guide" / "other-languages.md").read_text()
+ROOT = Path(__file__).resolve().parents[2]
+GUIDE = (ROOT / "docs" / "guide" / "other-languages.md").read_text()
+PLAIN_STUBS = [sys.executable, str(ROOT / "tests" / "cluster" / "programs" / "plain_stubs.py")]
+WITH_IDS = ""
+"""The service config of a client that uses the function of the guide."""
 ROUND_ROBIN = json.dumps({"loadBalancingConfig": [{"round_robin": {}}]})
 SERVICES = ("store", "kv")
 BURST_CALLS = 5_000
@@ -45,6 +54,7 @@ def guide_block(language: str) -> str:
 
 
 GUIDE_CONFIG = guide_block("json")
+"""The first config, which needs no request IDs."""
 
 
 @dataclass(frozen=True)
@@ -53,6 +63,11 @@ class StockClient:
     command: Sequence[str]
     endpoints: Sequence[str]
     service_config: str
+    folder: Path | None = None
+    """The working directory, from which the examples in Go and Java find their config."""
+
+    def command_for(self, mode: str, number: int) -> list[str]:
+        return [*self.command, ",".join(self.endpoints), self.service_config, mode, str(number)]
 
 
 @dataclass(frozen=True)
@@ -72,9 +87,11 @@ class ClientProcess:
         self._output = Path(mkdtemp(dir=folder), "calls")
         self._errors = self._output.with_name("errors")
         self._calls: list[Call] = []
-        command = [*client.command, ",".join(client.endpoints), client.service_config, mode, str(number)]
+        command = client.command_for(mode, number)
         with self._output.open("w") as output, self._errors.open("w") as errors:
-            self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=errors)
+            self._process = subprocess.Popen(
+                command, cwd=client.folder, stdin=subprocess.PIPE, stdout=output, stderr=errors
+            )
 
     def calls(self) -> list[Call]:
         assert self._process.poll() in {None, 0}, f"{self.name} has failed:\n{self._errors.read_text()}"
@@ -110,7 +127,7 @@ class Situations:
         self.endpoints = [node.grpc for node in nodes]
         """Includes the address of the node that joins, as a DNS name can before the node is ready."""
         self._spare = nodes[3]
-        self._links = links
+        self.links = links
         self._pause_ms = pause_ms
         self._folder = self._spare.data_dir.parent
         self._running: list[ClientProcess] = []
@@ -129,7 +146,7 @@ class Situations:
             for node in self.nodes:
                 assert node.terminate() == 0
                 node.start()
-                self._wait_until_healthy(self.nodes)
+                self.wait_until_healthy(self.nodes)
                 self._wait_for_calls()
         return calls
 
@@ -137,7 +154,7 @@ class Situations:
         """The node leaves only after it has served calls of the clients."""
         with self._load(clients) as calls:
             self._spare.start()
-            self._wait_until_healthy([*self.nodes, self._spare])
+            self.wait_until_healthy([*self.nodes, self._spare])
             wait_until(lambda: has_served_calls(self._spare), f"the clients use {self._spare.name}")
             self._wait_for_calls()
             ended = run_ringhold("node", "decommission", self.nodes[0].name, "--endpoints", self.nodes[1].grpc)
@@ -153,14 +170,14 @@ class Situations:
             node.kill()
             self._wait_for_calls()
             node.start()
-            self._wait_until_healthy(self.nodes)
+            self.wait_until_healthy(self.nodes)
         return calls
 
     def isolate(self, clients: Sequence[StockClient]) -> dict[str, list[Call]]:
         """Clients still reach the node. The isolation lasts until every call that it has caught has ended."""
         node = self.nodes[1]
         with ExitStack() as isolation, self._load(clients) as calls:
-            isolation.enter_context(self._links.isolated(node))
+            isolation.enter_context(self.links.isolated(node))
             wait_until(lambda: not node.is_ready(), f"{node.name} reports that it is not ready")
             self._wait_for_calls()
         return calls
@@ -181,7 +198,7 @@ class Situations:
     @contextmanager
     def _load(self, clients: Sequence[StockClient]) -> Iterator[dict[str, list[Call]]]:
         """Runs the clients during the block, which starts when they make calls. Then fills the dictionary."""
-        self._wait_until_healthy(self.nodes)
+        self.wait_until_healthy(self.nodes)
         calls: dict[str, list[Call]] = {}
         self._running = [ClientProcess(client, "load", self._pause_ms, self._folder) for client in clients]
         try:
@@ -196,7 +213,7 @@ class Situations:
         since = since or time.time()
         wait_until(lambda: all(each.has_progressed(since) for each in self._running), "every client makes calls")
 
-    def _wait_until_healthy(self, members: Sequence[NodeProcess]) -> None:
+    def wait_until_healthy(self, members: Sequence[NodeProcess]) -> None:
         wait_until(lambda: all(node.is_ready() for node in members), "all nodes are ready")
         with Client([node.grpc for node in members], timeout=3) as client:
             wait_until(lambda: is_healthy(client, len(members)), "the cluster is healthy")

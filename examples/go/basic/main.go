@@ -4,7 +4,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"log"
 	"os"
@@ -17,11 +16,7 @@ import (
 
 func run() error {
 	endpoints := cmp.Or(os.Getenv("RINGHOLD_ENDPOINTS"), "127.0.0.1:50051,127.0.0.1:50053,127.0.0.1:50055")
-	serviceConfig, err := os.ReadFile("../service-config.json")
-	if err != nil {
-		return err
-	}
-	nodes, err := channel.Open(endpoints, string(serviceConfig))
+	nodes, err := channel.Open(endpoints)
 	if err != nil {
 		return err
 	}
@@ -40,7 +35,7 @@ func run() error {
 	}
 	fmt.Printf("%s\n", found.Keys)
 
-	request := &pb.IncrementRequest{Key: []byte("visits/pets"), Delta: 1, RequestId: []byte(rand.Text())}
+	request := &pb.IncrementRequest{Key: []byte("visits/pets"), Delta: 1}
 	response, err := pb.NewKVClient(nodes).Increment(ctx, request)
 	if err != nil {
 		return fmt.Errorf("the visit may or may not have been counted: %w", err)

@@ -2,6 +2,10 @@
 package channel
 
 import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"os"
 	"strings"
 	"time"
 
@@ -9,19 +13,41 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	_ "google.golang.org/grpc/health" // Without this import, gRPC ignores healthCheckConfig.
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 )
 
-// Open returns a channel to a DNS name with a port, or to a list of addresses separated by commas.
-func Open(endpoints, serviceConfig string) (*grpc.ClientConn, error) {
-	options := []grpc.DialOption{
-		grpc.WithDefaultServiceConfig(serviceConfig),
+// Open returns a channel that gives each call a request ID, and retries writes as well as reads. It takes a DNS name
+// with a port, or a list of addresses separated by commas.
+func Open(endpoints string) (*grpc.ClientConn, error) {
+	serviceConfig, err := os.ReadFile("../service-config-with-ids.json")
+	if err != nil {
+		return nil, err
+	}
+	return Dial(endpoints,
+		grpc.WithChainUnaryInterceptor(addRequestID),
+		grpc.WithDefaultServiceConfig(string(serviceConfig)),
 		grpc.WithMaxCallAttempts(15),
+		grpc.WithDefaultCallOptions(grpc.MaxRetryRPCBufferSize(4<<20)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithNoProxy(),
+	)
+}
+
+func addRequestID(ctx context.Context, method string, request, response any,
+	nodes *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	if headers, _ := metadata.FromOutgoingContext(ctx); len(headers.Get("ringhold-request-id")) == 0 {
+		id := make([]byte, 16)
+		rand.Read(id)
+		ctx = metadata.AppendToOutgoingContext(ctx, "ringhold-request-id", hex.EncodeToString(id))
 	}
+	return invoke(ctx, method, request, response, nodes, options...)
+}
+
+// Dial is grpc.NewClient for the endpoints that Open takes.
+func Dial(endpoints string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	if !strings.Contains(endpoints, ",") {
 		return grpc.NewClient("dns:///"+endpoints, options...)
 	}

@@ -1,10 +1,13 @@
-"""A client for support/stock_clients.py, with grpcio's generated stubs and the channel of the guide."""
+"""A client for support/stock_clients.py, with grpcio's generated stubs and the channel of examples/python."""
 
 import os
+import runpy
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 
 import grpc
 
@@ -14,6 +17,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2_grpc import KVStub
 
 WORKERS_PER_SERVICE = 4
+EXAMPLE = Path(__file__).resolve().parents[3] / "examples" / "python" / "channel.py"
 
 
 def store_requests(key: bytes) -> dict[str, object]:
@@ -63,10 +67,30 @@ def work(service: str, stub, requests, pause_ms: int, ended: threading.Event) ->
             report(f"{service}/{method}", began, call)
 
 
-def main(channel_setup: str, endpoints: str, service_config: str, mode: str, number: str) -> None:
-    guide = {}
-    exec(channel_setup, guide)
-    with guide["open_channel"](f"ipv4:{endpoints}", service_config) as channel:
+def answer(tag: str, call: grpc.Future) -> None:
+    result = repr(call.details()) if call.exception() else call.result().SerializeToString().hex()
+    os.write(1, f"{tag} {call.code().value[0]} {result}\n".encode())
+
+
+def remote(store: DistributedStorageEngineStub) -> None:
+    for line in sys.stdin:
+        tag, method, serialized, *own_ids = line.split()
+        request = getattr(store_pb2, f"{method}Request").FromString(bytes.fromhex(serialized))
+        metadata = [("ringhold-request-id", each) for each in own_ids]
+        getattr(store, method).future(request, timeout=10, metadata=metadata).add_done_callback(partial(answer, tag))
+
+
+def open_channel(target: str, service_config: str) -> grpc.Channel:
+    if not service_config:
+        return runpy.run_path(str(EXAMPLE))["open_channel"](target)
+    return grpc.insecure_channel(target, [("grpc.service_config", service_config), ("grpc.enable_http_proxy", 0)])
+
+
+def main(endpoints: str, service_config: str, mode: str, number: str) -> None:
+    with open_channel(f"ipv4:{endpoints}", service_config) as channel:
+        if mode == "remote":
+            remote(DistributedStorageEngineStub(channel))
+            return
         services = [
             ("store", DistributedStorageEngineStub(channel), store_requests),
             ("kv", KVStub(channel), kv_requests),

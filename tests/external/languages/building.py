@@ -24,7 +24,7 @@ def build(language: str, ending: str, copy: Path) -> tuple[Path, list[str]]:
     built = shutil.ignore_patterns("gen", "node_modules", "target")
     for folder in (example, "api/proto"):
         shutil.copytree(ROOT / folder, copy / folder, ignore=built, dirs_exist_ok=True)
-    shutil.copy(ROOT / "examples" / "service-config.json", copy / "examples")
+    shutil.copy(ROOT / "examples" / "service-config-with-ids.json", copy / "examples")
     (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n") and block.endswith(f"{ending}\n")]
     *building, running = block.splitlines()
     subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=ENVIRONMENT, check=True)

@@ -29,6 +29,7 @@ class LosingProxy(grpc.GenericRpcHandler):
                 authorization = f"Bearer {self._later_token}"
             stub = self._node.unary_unary(call.method)
             metadata = [("authorization", authorization)] if authorization else []
+            metadata += [(name, value) for name, value in call.invocation_metadata if name == "ringhold-request-id"]
             if call.method.endswith("/Increment") and not self.lost:
                 with suppress(grpc.RpcError):  # a refusal is lost, too
                     stub(request, metadata=metadata, timeout=60)

@@ -108,11 +108,17 @@ def test_the_retry_policy_of_grpc_counts_a_lost_response_once(language: str, dev
     assert len(proxy.lost) == 1
 
 
-def test_a_retry_without_a_request_id_is_applied_twice(dev: str) -> None:
-    """The guide warns of this."""
+def test_the_first_config_does_not_repeat_a_write_without_an_id(dev: str) -> None:
+    """The response is lost, so the call fails, and the write has taken effect once."""
     options = [("grpc.service_config", GUIDE_CONFIG)]
-    with proxy_to(grpc.insecure_channel(dev)) as proxy, grpc.insecure_channel(proxy.address, options) as channel:
-        assert KVStub(channel).Increment(IncrementRequest(key=b"twice", delta=1), timeout=60).number == 2
+    with (
+        proxy_to(grpc.insecure_channel(dev)) as proxy,
+        grpc.insecure_channel(proxy.address, options) as channel,
+        pytest.raises(grpc.RpcError, match="the connection to the node was lost"),
+    ):
+        KVStub(channel).Increment(IncrementRequest(key=b"once", delta=1), timeout=60)
+    with Client(dev, timeout=60) as client:
+        assert client.get("once").value == b"1"
 
 
 def test_the_protoc_command_works(tmp_path: Path) -> None:

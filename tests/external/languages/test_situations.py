@@ -3,55 +3,16 @@
 `make languages-test` runs this. The clients open their channels with the code in examples/.
 """
 
-import os
-import re
-import shutil
-import socket
-import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from external.languages.building import BASIC_ENDINGS, build
-from support.nodes import wait_until
-from support.ports import free_ports
-from support.stock_clients import GUIDE_CONFIG, ROUND_ROBIN, Situations, StockClient, guide_block, situations, summarize
+from external.languages.nginx import nginx
+from support.stock_clients import ROUND_ROBIN, Situations, StockClient, situations, summarize
 
-CLIENTS = Path(__file__).with_name("clients")
-NGINX_CONFIG = """
-daemon off; master_process off; pid pid; events {{ worker_connections 1024; }}
-http {{
-    access_log off;
-    client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
-    {guide}
-}}
-"""
-
-
-def build_with(source: str, place: str, language: str, copy: Path) -> Path:
-    """Builds the first example of a language with one more file in it. Returns its directory."""
-    target = copy / "examples" / language / place
-    target.mkdir(parents=True)
-    shutil.copy(CLIENTS / source, target)
-    return build(language, BASIC_ENDINGS[language], copy)[0]
-
-
-@pytest.fixture(scope="module")
-def commands(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
-    copy = tmp_path_factory.mktemp("clients")
-    go = build_with("load.go", "load", "go", copy)
-    subprocess.run(["go", "build", "-o", "client", "./load"], cwd=go, check=True)
-    node = build_with("load.js", ".", "node", copy)
-    java = build_with("Load.java", "src/main/java/example", "java", copy)
-    classes = f"{java}/target/classes:{java}/target/dependency/*"
-    return {
-        "Go": [str(go / "client")],
-        "Node.js": ["node", str(node / "load.js")],
-        # Without the optimizing compiler, the JVM leaves more CPU time to the nodes.
-        "Java": ["java", "-XX:TieredStopAtLevel=1", "-cp", classes, "example.Load"],
-    }
+LANGUAGES = ("Go", "Node.js", "Java")
+"""tests/cluster/test_stock_clients.py has the same situations for Python."""
 
 
 @pytest.fixture(scope="module", params=["direct", "nginx"])
@@ -60,34 +21,10 @@ def route(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(scope="module")
-def cluster(route: str, commands: object, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Situations]:
+def cluster(route: str, clients: object, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Situations]:
     """Each route gets a new cluster, because only one node can join it. The builds come first, to leave it the CPU."""
     with situations(tmp_path_factory.mktemp(route), pause_ms=100) as running:
         yield running
-
-
-@contextmanager
-def nginx(nodes: Sequence[str], folder: Path) -> Iterator[str]:
-    """Runs nginx with the guide's configuration in front of the nodes. Yields its address."""
-    (port,) = free_ports(1)
-    upstream = "".join(f"server {node};\n" for node in nodes)
-    guide = re.sub(r"( *server 10\.0\.0\.\d:50051;\n)+", upstream, guide_block("nginx"))
-    guide = guide.replace("listen 50051", f"listen 127.0.0.1:{port}")
-    assert "50051" not in guide
-    (folder / "conf").write_text(NGINX_CONFIG.format(guide=guide))
-
-    def is_listening() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    program = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
-    assert program is not None, "run make languages-tools"
-    with subprocess.Popen([program, "-p", folder, "-e", "log", "-c", "conf"]) as process:
-        try:
-            wait_until(is_listening, "nginx listens")
-            yield f"127.0.0.1:{port}"
-        finally:
-            process.kill()
 
 
 @pytest.fixture
@@ -100,17 +37,14 @@ def endpoints(route: str, cluster: Situations, tmp_path: Path) -> Iterator[Seque
 
 
 @pytest.fixture
-def guided(commands: dict[str, list[str]], endpoints: Sequence[str]) -> list[StockClient]:
-    return [StockClient(language, command, endpoints, GUIDE_CONFIG) for language, command in commands.items()]
+def guided(clients: dict[str, StockClient], endpoints: Sequence[str]) -> list[StockClient]:
+    return [replace(clients[language], endpoints=endpoints) for language in LANGUAGES]
 
 
 @pytest.fixture
-def plain(commands: dict[str, list[str]], endpoints: Sequence[str]) -> list[StockClient]:
-    """They have neither health checks nor a retry policy."""
-    return [
-        StockClient(f"{language}, round_robin", command, endpoints, ROUND_ROBIN)
-        for language, command in commands.items()
-    ]
+def plain(guided: list[StockClient]) -> list[StockClient]:
+    """They have neither health checks nor a retry policy nor an interceptor."""
+    return [replace(client, name=f"{client.name}, round_robin", service_config=ROUND_ROBIN) for client in guided]
 
 
 def test_a_burst_waits(route: str, cluster: Situations, plain: list[StockClient]) -> None:

@@ -1,17 +1,12 @@
 """What the manual tells the users of plain gRPC to compile and to configure."""
 
-import json
 import re
 from collections import defaultdict
 from pathlib import Path
 
-from ringhold.api.proto.api import distributed_storage_engine_pb2
-from ringhold.api.proto.ringhold.v1 import kv_pb2
-
 ROOT = Path(__file__).resolve().parents[3]
 PROTO = ROOT / "api" / "proto"
 REFERENCE = (ROOT / "docs" / "reference" / "grpc.md").read_text()
-GUIDE = (ROOT / "docs" / "guide" / "other-languages.md").read_text()
 NEEDS_A_NEW_PROTOC = "ringhold/v1/cluster.proto"
 
 
@@ -48,12 +43,3 @@ def test_the_protoc_command_is_complete_without_that_file() -> None:
     assert "ringhold/v1/kv.proto" in names
     assert NEEDS_A_NEW_PROTOC not in names
     assert imports <= names
-
-
-def test_the_guide_shows_the_service_config_of_the_examples() -> None:
-    """It names both services as they are declared, because gRPC ignores a misspelled name."""
-    config = (ROOT / "examples" / "service-config.json").read_text()
-    assert f"```json\n{config}```" in GUIDE
-    files = [distributed_storage_engine_pb2.DESCRIPTOR, kv_pb2.DESCRIPTOR]
-    declared = [{"service": service.full_name} for file in files for service in file.services_by_name.values()]
-    assert [methods["name"] for methods in json.loads(config)["methodConfig"]] == [declared]

@@ -3,13 +3,26 @@ package example;
 import static io.grpc.stub.ClientCalls.futureUnaryCall;
 
 import com.google.common.util.concurrent.ListenableFuture;
+import com.google.gson.Gson;
+import com.google.gson.reflect.TypeToken;
 import com.google.protobuf.ByteString;
+import com.google.protobuf.InvalidProtocolBufferException;
+import com.google.protobuf.Message;
 import io.grpc.CallOptions;
+import io.grpc.Grpc;
+import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
+import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
+import io.grpc.stub.MetadataUtils;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
@@ -117,12 +130,56 @@ public final class Load {
     }
   }
 
+  private static Message callStore(ManagedChannel channel, String[] words) throws InvalidProtocolBufferException {
+    var headers = new Metadata();
+    if (words.length > 3) {
+      headers.put(Metadata.Key.of("ringhold-request-id", Metadata.ASCII_STRING_MARSHALLER), words[3]);
+    }
+    var store = DistributedStorageEngineGrpc.newBlockingStub(channel)
+        .withInterceptors(MetadataUtils.newAttachHeadersInterceptor(headers))
+        .withDeadlineAfter(10, TimeUnit.SECONDS);
+    byte[] request = HexFormat.of().parseHex(words[2]);
+    return switch (words[1]) {
+      case "Set" -> store.set(ringhold.api.SetRequest.parseFrom(request));
+      case "Get" -> store.get(ringhold.api.GetRequest.parseFrom(request));
+      case "Delete" -> store.delete(ringhold.api.DeleteRequest.parseFrom(request));
+      case "GetByIndex" -> store.getByIndex(ringhold.api.GetByIndexRequest.parseFrom(request));
+      default -> throw new IllegalArgumentException(words[1]);
+    };
+  }
+
+  private static void obey(ManagedChannel channel, String[] words) {
+    try {
+      System.out.println(words[0] + " 0 " + HexFormat.of().formatHex(callStore(channel, words).toByteArray()));
+    } catch (InvalidProtocolBufferException | RuntimeException error) {
+      int code = Status.fromThrowable(error).getCode().value();
+      System.out.println(words[0] + " " + code + " " + error.toString().replaceAll("\\s+", " "));
+    }
+  }
+
+  private static void remote(ManagedChannel channel) {
+    var pool = Executors.newCachedThreadPool();
+    var input = new BufferedReader(new InputStreamReader(System.in));
+    input.lines().forEach(line -> pool.execute(() -> obey(channel, line.split(" "))));
+    pool.shutdown();
+  }
+
+  private static ManagedChannel open(String endpoints, String serviceConfig) throws IOException {
+    if (serviceConfig.isEmpty()) {
+      return Channels.open(endpoints);
+    }
+    return Grpc.newChannelBuilder(Channels.target(endpoints), InsecureChannelCredentials.create())
+        .defaultServiceConfig(new Gson().fromJson(serviceConfig, new TypeToken<Map<String, ?>>() {}))
+        .build();
+  }
+
   public static void main(String[] args) throws Exception {
-    ManagedChannel channel = Channels.open(args[0], args[1]);
-    if (args[2].equals("burst")) {
-      burst(channel, Integer.parseInt(args[3]));
-    } else {
-      load(channel, Integer.parseInt(args[3]));
+    ManagedChannel channel = open(args[0], args[1]);
+    switch (args[2]) {
+      case "burst" -> burst(channel, Integer.parseInt(args[3]));
+      case "load" -> load(channel, Integer.parseInt(args[3]));
+      case "remote" -> remote(channel);
+      default -> throw new IllegalArgumentException(args[2]);
     }
     channel.shutdownNow();
   }

@@ -2,19 +2,25 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"log"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"example/channel"
 	"example/gen/ringhold/api"
@@ -105,19 +111,82 @@ func load(nodes *grpc.ClientConn, pause time.Duration) error {
 	return err
 }
 
+// A method is one of the store, with serialized messages.
+type method func(context.Context, []byte) ([]byte, error)
+
+func newMethod[Request, Response proto.Message](call func(context.Context, Request, ...grpc.CallOption) (Response, error)) method {
+	return func(ctx context.Context, serialized []byte) ([]byte, error) {
+		var request Request
+		request = request.ProtoReflect().New().Interface().(Request)
+		if err := proto.Unmarshal(serialized, request); err != nil {
+			return nil, err
+		}
+		response, err := call(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		return proto.Marshal(response)
+	}
+}
+
+func obey(methods map[string]method, words []string) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if len(words) > 3 {
+		ctx = metadata.AppendToOutgoingContext(ctx, "ringhold-request-id", words[3])
+	}
+	request, err := hex.DecodeString(words[2])
+	if err != nil {
+		log.Fatal(err)
+	}
+	if response, err := methods[words[1]](ctx, request); err != nil {
+		fmt.Printf("%s %d %q\n", words[0], status.Code(err), err)
+	} else {
+		fmt.Printf("%s 0 %x\n", words[0], response)
+	}
+}
+
+func remote(nodes *grpc.ClientConn) error {
+	store := api.NewDistributedStorageEngineClient(nodes)
+	methods := map[string]method{
+		"Set": newMethod(store.Set), "Get": newMethod(store.Get),
+		"Delete": newMethod(store.Delete), "GetByIndex": newMethod(store.GetByIndex),
+	}
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, 8<<20)
+	for lines.Scan() {
+		go obey(methods, strings.Fields(lines.Text()))
+	}
+	return lines.Err()
+}
+
+func open(endpoints, serviceConfig string) (*grpc.ClientConn, error) {
+	if serviceConfig == "" {
+		return channel.Open(endpoints)
+	}
+	plaintext := grpc.WithTransportCredentials(insecure.NewCredentials())
+	return channel.Dial(endpoints, grpc.WithDefaultServiceConfig(serviceConfig), plaintext, grpc.WithNoProxy())
+}
+
 func main() {
 	number, err := strconv.Atoi(os.Args[4])
 	if err != nil {
 		log.Fatal(err)
 	}
-	nodes, err := channel.Open(os.Args[1], os.Args[2])
+	nodes, err := open(os.Args[1], os.Args[2])
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer nodes.Close()
-	if os.Args[3] == "burst" {
+	switch os.Args[3] {
+	case "burst":
 		burst(nodes, number)
-	} else if err := load(nodes, time.Duration(number)*time.Millisecond); err != nil {
+	case "load":
+		err = load(nodes, time.Duration(number)*time.Millisecond)
+	case "remote":
+		err = remote(nodes)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }

@@ -1,13 +1,13 @@
 // A client for support/stock_clients.py, with the channel of examples/node. The test copies it there.
 import { randomUUID } from "node:crypto";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { call, connect } from "./channel.js";
+import grpc from "@grpc/grpc-js";
+import { SERVICES, call, connect } from "./channel.js";
 
 const WORKERS_PER_SERVICE = 4;
 const [endpoints, serviceConfig, mode, number] = process.argv.slice(2);
-// As the guide says, grpc-js gets keepalive only together with a retry policy.
-const options = serviceConfig.includes("retryPolicy") ? {} : { "grpc.keepalive_time_ms": -1 };
-const { channel, ...clients } = connect(endpoints, serviceConfig, options);
+const { close, ...clients } = serviceConfig ? connectWithConfigAlone() : connect(endpoints);
 const newId = () => Buffer.from(randomUUID());
 
 const REQUESTS = {
@@ -24,6 +24,13 @@ const REQUESTS = {
     Delete: { key, requestId: newId() },
   }),
 };
+
+function connectWithConfigAlone() {
+  const [target, credentials] = [`ipv4:${endpoints}`, grpc.credentials.createInsecure()];
+  const channel = new grpc.Channel(target, credentials, { "grpc.service_config": serviceConfig, "grpc.enable_http_proxy": 0 });
+  const client = (Service) => new Service(target, credentials, { channelOverride: channel });
+  return { store: client(SERVICES.store), kv: client(SERVICES.kv), close: () => channel.close() };
+}
 
 /** Reports the call, and returns whether it has succeeded. */
 async function run(service, method, request, timeoutMs) {
@@ -42,14 +49,32 @@ async function work(service) {
   }
 }
 
+/** Calls share their metadata and have an interceptor of their own. Neither may affect their request IDs. */
+const SHARED_METADATA = new grpc.Metadata();
+const interceptors = [(options, nextCall) => new grpc.InterceptingCall(nextCall(options))];
+
+function obey(line) {
+  const [tag, method, request, requestId] = line.split(" ");
+  const { requestDeserialize, responseSerialize } = SERVICES.store.service[method];
+  const metadata = requestId ? new grpc.Metadata() : SHARED_METADATA;
+  if (requestId) metadata.set("ringhold-request-id", requestId);
+  const options = { deadline: Date.now() + 10_000, interceptors };
+  clients.store[method](requestDeserialize(Buffer.from(request, "hex")), metadata, options, (error, response) => {
+    if (error) console.log(`${tag} ${error.code} ${JSON.stringify(error.details)}`);
+    else console.log(`${tag} 0 ${responseSerialize(response).toString("hex")}`);
+  });
+}
+
 const times = (length, start) => Promise.all(Array.from({ length }, start));
 const services = Object.keys(REQUESTS);
 if (mode === "burst") {
   for (const service of services) {
     await times(Number(number), () => run(service, "Set", REQUESTS[service](newId()).Set, 120_000));
   }
+} else if (mode === "remote") {
+  for await (const line of createInterface({ input: process.stdin })) obey(line);
 } else {
   process.stdin.resume();
   await Promise.all(services.map((service) => times(WORKERS_PER_SERVICE, () => work(service))));
 }
-channel.close();
+close();

@@ -6,9 +6,6 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import com.google.protobuf.ByteString;
 import io.grpc.ManagedChannel;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
-import java.util.UUID;
 import ringhold.api.DistributedStorageEngineGrpc;
 import ringhold.api.GetByIndexRequest;
 import ringhold.api.SetRequest;
@@ -21,7 +18,7 @@ public final class Basic {
 
   public static void main(String[] args) throws IOException {
     String endpoints = System.getenv().getOrDefault("RINGHOLD_ENDPOINTS", DEV_ENDPOINTS);
-    ManagedChannel channel = Channels.open(endpoints, Files.readString(Path.of("../service-config.json")));
+    ManagedChannel channel = Channels.open(endpoints);
     try {
       storeAndFind(channel);
       countVisit(channel);
@@ -40,11 +37,7 @@ public final class Basic {
   }
 
   private static void countVisit(ManagedChannel channel) {
-    var request = IncrementRequest.newBuilder()
-        .setKey(copyFromUtf8("visits/pets"))
-        .setDelta(1)
-        .setRequestId(copyFromUtf8(UUID.randomUUID().toString().replace("-", "")))
-        .build();
+    var request = IncrementRequest.newBuilder().setKey(copyFromUtf8("visits/pets")).setDelta(1).build();
     var response = KVGrpc.newBlockingStub(channel).withDeadlineAfter(10, SECONDS).increment(request);
     System.out.println("visit " + response.getNumber());
   }
