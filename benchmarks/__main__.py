@@ -2,6 +2,7 @@
 
 import argparse
 import shlex
+import signal
 import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
@@ -17,7 +18,7 @@ from .machine import describe_machine
 from .plan import FULL_PACE, Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, gateway, lookups, scaling, transactions
+from .versus import comparison, gateway, lookups, request_ids, scaling, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -27,12 +28,18 @@ TABLES: Mapping[str, RunTable] = {
     "comparison": comparison.run_table,
     "lookups": lookups.run_table,
     "gateway": gateway.run_table,
+    "ids": request_ids.run_table,
     "scaling": scaling.run_table,
     "partitions": scaling.run_partitions_table,
     "transactions": transactions.run_table,
     "failover": failover.run_table,
 }
-PACES = {"gateway": gateway.PACE, "scaling": scaling.PACE, "partitions": scaling.PACE}
+PACES = {
+    "gateway": gateway.PACE,
+    "ids": request_ids.PACE,
+    "scaling": scaling.PACE,
+    "partitions": scaling.PARTITIONS_PACE,
+}
 """The tables whose default is not FULL_PACE."""
 
 
@@ -115,4 +122,5 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that servers and cgroups are removed
     sys.exit(main(sys.argv[1:]))

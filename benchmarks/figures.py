@@ -74,7 +74,7 @@ def cpu(run: Run) -> float:
 
 
 def capacity(run: Run) -> float:
-    """Operations per second if each server had a core to itself, and the clients were elsewhere."""
+    """A projection: operations per second if each server had a core to itself, and the clients were elsewhere."""
     return ratio_of(run.operations, run.busiest_cpu_s)
 
 

@@ -22,6 +22,9 @@ from .servers import Server
 
 CALLS_PER_CONNECTION = 32
 SAMPLE_INTERVAL_S = 0.02
+ID_HEADER = "ringhold-request-id"
+NEW_ID = "{{slice .UUID 0 8}}{{slice .UUID 9 13}}{{slice .UUID 14 18}}{{slice .UUID 19 23}}{{slice .UUID 24}}"
+"""A template for the 32 hex digits of each call's UUID. It avoids ghz's functions, which cost much CPU time."""
 
 
 class CpuSample(NamedTuple):
@@ -42,6 +45,8 @@ class Caller:
     in_flight: int
     ca_file: str | None = None
     token: str | None = None
+    sends_ids: bool = False
+    """Whether each call has a new request ID."""
 
 
 def require_ghz() -> None:
@@ -81,11 +86,16 @@ def prepare(caller: Caller, seconds: float, folder: Path) -> list[str]:
     command += [f"--concurrency={caller.in_flight}"]
     command += [f"--connections={max(1, caller.in_flight // CALLS_PER_CONNECTION)}"]
     command += [f"--duration={seconds}s", "--duration-stop=wait"]  # otherwise it cancels the last calls
-    command += ["--cpus=1", "--disable-template-functions", "--disable-template-data"]
+    command += ["--cpus=1", "--disable-template-functions"]
     command += ["--format=json", f"--output={folder / 'report'}"]
     command += [f"--cacert={caller.ca_file}" if caller.ca_file else "--insecure"]
-    if caller.token:
-        (folder / "metadata").write_text(json.dumps({"authorization": f"Bearer {caller.token}"}))
+    metadata = {"authorization": f"Bearer {caller.token}"} if caller.token else {}
+    if caller.sends_ids:
+        metadata[ID_HEADER] = NEW_ID
+    else:
+        command += ["--disable-template-data"]
+    if metadata:
+        (folder / "metadata").write_text(json.dumps(metadata))
         command += [f"--metadata-file={folder / 'metadata'}"]
     return [*command, caller.address]
 

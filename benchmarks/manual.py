@@ -5,6 +5,7 @@ Each stage writes its table as soon as it ends, with the release and the machine
 
 import argparse
 import re
+import signal
 import sys
 import time
 import traceback
@@ -26,9 +27,9 @@ from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
 from .rounds import Pace
-from .systems import ETCD, MONGODB, PEERS, POSTGRESQL, name_of
+from .systems import ENGINES, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
 from .tables import rounded, table
-from .versus import gateway, lookups, scaling
+from .versus import gateway, lookups, request_ids, scaling
 from .versus.comparison import CLIENT_ROWS
 from .versus.plain_calls import REPEATED
 
@@ -37,7 +38,6 @@ Machine: TypeAlias = Mapping[str, str]
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
 README = Path(__file__).parents[1] / "README.md"
 PLAN = Plan(pace=Pace(rounds=3, run_s=2.0), kills=6)
-ENGINES = {"sqlite": "SQLite", "rocksdb": "RocksDB"}
 SYSTEMS = {name_of(engine): title for engine, title in ENGINES.items()} | {each: each for each in PEERS}
 """The column title of each system."""
 PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
@@ -189,6 +189,11 @@ def gateway_stage(machine: Machine) -> str:
     return gateway_tables(report.rows) + repetitions(report)
 
 
+def ids_stage(machine: Machine) -> str:
+    report = measure("ids", replace(PLAN, pace=request_ids.PACE), machine)
+    return report.summary + repetitions(report)
+
+
 def comparison_stage(machine: Machine) -> str:
     report = measure("comparison", replace(PLAN, rows=COMPARISON_ROWS), machine)
     return by_system("Per second", report.rows, {"": rate})
@@ -254,6 +259,7 @@ class Stage(NamedTuple):
 WITH_PEERS = ("rocksdict", *chain(*PROGRAMS.values()))
 STAGES = {
     "gateway": Stage(gateway_stage, ("rocksdict", "ghz", "etcd")),
+    "ids": Stage(ids_stage, ("rocksdict", "ghz")),
     "comparison": Stage(comparison_stage, WITH_PEERS),
     "lookups": Stage(lookups_stage, WITH_PEERS),
     "transactions": Stage(transactions_stage, WITH_PEERS),
@@ -299,4 +305,5 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that servers and cgroups are removed
     sys.exit(main(sys.argv[1:]))

@@ -29,7 +29,7 @@ from ..postgresql import PostgreSqlServers
 from ..rounds import Comparison, Pace, in_turns, run_case
 from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
 from ..settling import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
-from ..systems import BASELINE_SUFFIX
+from ..systems import turn_of
 from .drivers import DRIVERS, Access
 from .program import Task
 
@@ -161,11 +161,11 @@ def measure_in_turns(
 ) -> list[Row]:
     """Run all rows of a system in one turn per round, because resuming its servers can take longer than a run.
 
-    A baseline shares the turn of the current version, and the two alternate row by row. Raises InvalidRun.
+    A baseline or a variant shares the turn of its system, and the two alternate row by row. Raises InvalidRun.
     """
     versions: dict[str, list[Contestant]] = {}
     for each in contestants:
-        versions.setdefault(each.name.removesuffix(BASELINE_SUFFIX), []).append(each)
+        versions.setdefault(turn_of(each.name), []).append(each)
     runs: dict[str, dict[str, list[Run]]] = {row.name: {case.system: [] for case in row.cases} for row in rows}
     for number, system in in_turns(list(versions), pace.rounds):
         progress(f"round {number + 1} of {pace.rounds}: {system}")
@@ -174,7 +174,7 @@ def measure_in_turns(
                 stack.enter_context(each.turn())
                 each.wait_until_idle()
             for row in rows:
-                cases = [case for case in row.cases if case.system.removesuffix(BASELINE_SUFFIX) == system]
+                cases = [case for case in row.cases if turn_of(case.system) == system]
                 for case in cases if number % 2 == 0 else reversed(cases):
                     runs[row.name][case.system].append(run_case(case, number, pace.run_s, progress))
     return [Row(row.name, row.title, runs[row.name]) for row in rows]

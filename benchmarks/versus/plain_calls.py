@@ -136,15 +136,26 @@ class PlainCase:
     """
 
     def __init__(
-        self, contestant: Contestant, call: Call, report: Report, *, stored: int, in_flight: int, gateways: int = 1
+        self,
+        contestant: Contestant,
+        call: Call,
+        report: Report,
+        *,
+        stored: int,
+        in_flight: int,
+        gateways: int = 1,
+        sends_ids: bool = False,
+        system: str | None = None,
     ) -> None:
-        self.system = contestant.name
+        """`system` is the name in the table, by default that of the contestant."""
+        self.system = system or contestant.name
         self._contestant = contestant
         self._call = call
         self._report = report
         self._requests = [call.request_of(number) for number in range(stored)]
         self._in_flight = in_flight
         self._gateways = gateways
+        self._sends_ids = sends_ids
         self._is_warm = False
 
     def run(self, number: int, seconds: float) -> Run:
@@ -188,6 +199,7 @@ class PlainCase:
                 in_flight=self._in_flight,
                 ca_file=access.ca_file,
                 token=access.token,
+                sends_ids=self._sends_ids,
             )
             for position, address in enumerate(self._addresses())
         ]

@@ -1,26 +1,34 @@
 """`python -m benchmarks scaling` measures what more nodes gain, and `partitions` what more partitions cost.
 
-All nodes share this machine, so a cluster's rate says nothing. Its *capacity* is one divided by the CPU time that its
-busiest node spends on an operation: the rate that it would have with a core for each node.
+All nodes share this machine, so more nodes would only divide its cores. `scaling` therefore gives each node a CPU
+quota, small enough that nine nodes and their clients fit on two cores, and measures the rate of each cluster.
 
-The callers grow with the nodes. Otherwise each node of a larger cluster would get smaller batches, and seem slower.
+The callers grow with the nodes, as they would in production. But more callers also make batches larger, which flatters
+the larger clusters. So a *control* gives the smallest cluster the callers of the largest.
+
+`partitions` has no quotas. It projects a *capacity*, one divided by the CPU time that the busiest node spends on an
+operation. See docs/internals/benchmarks.md.
 """
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
 from ringhold.node.config import PARTITIONS_DEFAULT
 
-from ..figures import Figure, Row, capacity
+from ..figures import Figure, Row, Run, capacity, rate
 from ..ghz import require_ghz
 from ..plan import Plan, Progress
+from ..quotas import Cgroup, new_cgroups
 from ..report import Report
 from ..rounds import Case, Comparison, Pace
 from ..servers import UNSCRUBBED, Cluster
-from ..tables import rounded, table
+from ..systems import variant_of
+from ..tables import ratio_with_spread, rounded, table
 from . import comparison, lookups, plain_calls, transactions
 from .contestants import ClientCase, Contestant, measure_in_turns
 from .plain_calls import ENGINE_CALLS, PlainCase
@@ -28,16 +36,24 @@ from .program import LOADERS, Task
 from .records import FEW_MATCHES
 
 ENGINE = "rocksdb"
-RECORDS = 10_000
+RECORDS = 4_000
 RECORDS_OF_LOAD = 60_000
 """Enough for the load to be a row of its own."""
-PACE = Pace(rounds=5, run_s=3.0)
+PACE = Pace(rounds=3, run_s=2.5)
+PARTITIONS_PACE = Pace(rounds=5, run_s=3.0)
+QUOTA = 0.13
+"""Of one core, for each node. Nine nodes leave 0.8 of two cores to their clients."""
 SIZES = {"3 nodes": 3, "6 nodes": 6, "9 nodes": 9}
+SMALLEST, *_, LARGEST = SIZES
+CONTROL = variant_of(SMALLEST, f"callers of {LARGEST}")
 PARTITIONS = {f"{count} partitions": count for count in (PARTITIONS_DEFAULT, 128)}
 
 
 class Load(NamedTuple):
-    """`workload` is one of ENGINE_CALLS if the load is plain gRPC, and otherwise one of the Python client."""
+    """`workload` is one of ENGINE_CALLS if the load is plain gRPC, and otherwise one of the Python client.
+
+    Every plain call has a request ID, as it does from the interceptors of the guide.
+    """
 
     title: str
     workload: str
@@ -50,7 +66,7 @@ ROWS = {
     "plain_index": Load(f"GetByIndex, {FEW_MATCHES} matches, plain gRPC", "index", 16, is_plain=True),
     "get": Load("Get, Python", "get", 64),
     **{name: Load(f"{title}, Python", name, 16) for name, title in lookups.QUERIES.items()},
-    "plain_set": Load("Set, plain gRPC", "set", 64, is_plain=True),
+    "plain_set": Load("Set, plain gRPC", "set", 24, is_plain=True),
     "set": Load("Set, Python", "set", 64),
     "transfer": Load("Transfer, Python", "transfer", 16),
 }
@@ -59,28 +75,57 @@ SCALING_ROWS = ("plain_get", "plain_index", "plain_set", "get", "equality", "set
 PARTITIONS_ROWS = ("get", "equality", "set")
 """The rows of each table, unless the plan names others."""
 GAINS_MIN = {"plain_get": 2.0, "plain_set": 2.0, "plain_index": 1.5}
-"""Of nine nodes over three. The busiest node leads 4 partitions instead of 11, so the limit is 2.75."""
+"""Of nine nodes over the control. The busiest node leads 4 partitions instead of 11, so the limit is 2.75."""
 IDLE_S = 2.0
 IDLE_PERCENT_MAX = 1.5
 
 
+@dataclass(frozen=True, slots=True)
+class LimitedCase:
+    """A case whose nodes have their quotas while it runs. Loading them and electing leaders is quicker without."""
+
+    case: Case
+    cgroups: Sequence[Cgroup]
+
+    @property
+    def system(self) -> str:
+        return self.case.system
+
+    def run(self, number: int, seconds: float) -> Run:
+        for each in self.cgroups:
+            each.set_quota(QUOTA)
+        try:
+            return self.case.run(number, seconds)
+        finally:
+            for each in self.cgroups:
+                each.set_quota(None)
+
+
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
-    """Raises BenchmarkFailed, InvalidRun."""
+    """Raises BenchmarkFailed, also if this machine has no CPU quotas, and InvalidRun."""
     loads = chosen_loads(plan, SCALING_ROWS)
     stored = plan.stored or RECORDS
     with ExitStack() as stack:
-        contestants = []
+        unused = iter(stack.enter_context(new_cgroups(sum(SIZES.values()))))  # first, so that they outlast the nodes
+        clusters: dict[Contestant, list[Cgroup]] = {}
         for name, nodes in SIZES.items():
             progress(f"starting {name}")
-            contestants.append(each := start(name, folder, stack, nodes=nodes))
+            each = start(name, folder, stack, nodes=nodes)
+            clusters[each] = list(islice(unused, nodes))
+            for cgroup, server in zip(clusters[each], each.servers.servers, strict=True):
+                cgroup.add(server.process.pid)
             with each.turn():
                 percent = idle_percent(each, IDLE_S)
                 each.run(Task("load", LOADERS, stored, end=stored))
                 prepare(each, loads, stored)
             report.figures.append(Figure("idle", f"Idle, {name}", percent, "% of a core", IDLE_PERCENT_MAX))
-        report.rows += measure_in_turns(contestants, rows_of(loads, contestants, stored, report), plan.pace, progress)
+        rows = [
+            Comparison(name, load.title, list(limited_cases(load, clusters, stored, report)))
+            for name, load in loads.items()
+        ]
+        report.rows += measure_in_turns(list(clusters), rows, plan.pace, progress)
     report.figures += figures_of(report.rows)
-    report.summary = capacities(report.rows)
+    report.summary = gains(report.rows)
 
 
 def run_partitions_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
@@ -141,28 +186,71 @@ def rows_of(
     loads: Mapping[str, Load], contestants: Sequence[Contestant], stored: int, report: Report
 ) -> list[Comparison]:
     return [
-        Comparison(name, load.title, [case_of(load, each, stored, report) for each in contestants])
+        Comparison(name, load.title, [case_of(each.name, load, each, stored, report) for each in contestants])
         for name, load in loads.items()
     ]
 
 
-def case_of(load: Load, contestant: Contestant, stored: int, report: Report) -> Case:
+def limited_cases(
+    load: Load, clusters: Mapping[Contestant, Sequence[Cgroup]], stored: int, report: Report
+) -> Iterator[LimitedCase]:
+    """A case for each cluster, and the control."""
+    for each, cgroups in clusters.items():
+        yield LimitedCase(case_of(each.name, load, each, stored, report), cgroups)
+        if each.name == SMALLEST:
+            crowded = load._replace(callers_per_node=load.callers_per_node * SIZES[LARGEST] // SIZES[SMALLEST])
+            yield LimitedCase(case_of(CONTROL, crowded, each, stored, report), cgroups)
+
+
+def case_of(system: str, load: Load, contestant: Contestant, stored: int, report: Report) -> Case:
     nodes = len(contestant.servers.servers)
     if load.is_plain:
         call = ENGINE_CALLS[load.workload]
-        return PlainCase(contestant, call, report, stored=stored, in_flight=load.callers_per_node, gateways=nodes)
+        return PlainCase(
+            contestant,
+            call,
+            report,
+            stored=stored,
+            in_flight=load.callers_per_node,
+            gateways=nodes,
+            sends_ids=True,
+            system=system,
+        )
     if load.workload in lookups.QUERIES:
         stored = min(stored, lookups.TICKETS)
     elif load.workload == "transfer":
         stored = transactions.ACCOUNTS
-    return ClientCase(contestant.name, contestant, Task(load.workload, load.callers_per_node * nodes, stored))
+    return ClientCase(system, contestant, Task(load.workload, load.callers_per_node * nodes, stored))
 
 
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
     for row in rows:
         if least := GAINS_MIN.get(row.name):
-            gain = row.ratio("9 nodes", "3 nodes", capacity)
-            yield Figure(row.name, f"{row.title}, 9 nodes", gain, "of the capacity of 3", least, is_at_least=True)
+            gain = row.ratio(LARGEST, CONTROL, rate)
+            yield Figure(row.name, f"{row.title}, {LARGEST}", gain, "of the control", least, is_at_least=True)
+
+
+def gains(rows: Sequence[Row]) -> str:
+    """The rate of the smallest cluster, the ratios of the others to it, and the ratio of the largest to the control."""
+    columns = {f"{name} ÷ {SMALLEST}": (name, SMALLEST) for name in SIZES if name != SMALLEST}
+    columns[f"{LARGEST} ÷ {SMALLEST}, equal callers"] = (LARGEST, CONTROL)
+    lines = []
+    for row in rows:
+        ratios = [ratio_with_spread(row.ratios(system, reference, rate)) for system, reference in columns.values()]
+        lines.append([row.title, rounded(row.median(SMALLEST, rate)), *ratios, f"{quota_used_percent(row):.0f}"])
+    return table([f"{100 * QUOTA:.0f} % of a core per node", f"{SMALLEST}, per s", *columns, "Quota used, %"], lines)
+
+
+def quota_used_percent(row: Row) -> float:
+    """How much of its quota the busiest node used, in the case where that is least.
+
+    Far below 100, something other than the quotas has limited that case, such as its client.
+    """
+
+    def percent(run: Run) -> float:
+        return 100 * run.busiest_cpu_s / run.seconds / QUOTA
+
+    return min(row.median(system, percent) for system in row.runs)
 
 
 def capacities(rows: Sequence[Row]) -> str:
@@ -173,5 +261,5 @@ def capacities(rows: Sequence[Row]) -> str:
         spread = row.ratios(others[-1], first, capacity)
         ratios = [*(row.ratio(other, first, capacity) for other in others), min(spread), max(spread)]
         lines.append([row.title, rounded(row.median(first, capacity)), *(f"{each:.2f}" for each in ratios)])
-    gains = [f"{other} ÷ {first}" for other in others]
-    return table(["Capacity", f"{first}, per s", *gains, "Lowest round", "Highest round"], lines)
+    titles = [f"{other} ÷ {first}" for other in others]
+    return table(["Projected capacity", f"{first}, per s", *titles, "Lowest round", "Highest round"], lines)

@@ -4,11 +4,13 @@ import json
 import re
 import shutil
 from collections import Counter
+from dataclasses import replace
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from random import Random
 from statistics import mean
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,8 +19,8 @@ from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
 from benchmarks.errors import BenchmarkFailed, InvalidRun
 from benchmarks.figures import Percentiles, Row, Run, rate
 from benchmarks.report import Report, wide_console
-from benchmarks.systems import name_of
-from benchmarks.versus import comparison, gateway, lookups, records, scaling, transactions
+from benchmarks.systems import name_of, turn_of, variant_of
+from benchmarks.versus import comparison, gateway, lookups, records, request_ids, scaling, transactions
 from benchmarks.versus.program import (
     Task,
     call_at_once,
@@ -62,16 +64,72 @@ def test_tickets_have_their_routes() -> None:
     assert spread["show"] > 4
 
 
-def test_capacity_is_that_of_the_busiest_node() -> None:
-    """Neither the rate nor the CPU time of the other nodes counts."""
-    busiest_s = dict(zip(scaling.SIZES, ((0.9, 0.9, 1.8), (0.5, 0.6, 0.6), (0.3, 0.45, 0.45)), strict=True))
+def test_growth_is_the_ratio_of_measured_rates() -> None:
+    """CPU time only shows how much of its quota a node used. The target applies to the control with equal callers."""
+    rates = {"3 nodes": (100, 100, 50), "6 nodes": (150, 180, 100), "9 nodes": (300, 240, 100)}
+    rates[scaling.CONTROL] = (200, 150, 50)
+    shares = {"3 nodes": 1.0, scaling.CONTROL: 1.0, "6 nodes": 0.9, "9 nodes": 0.8}
+    runs = {
+        name: [
+            Run(2 * each, 2.0, 1.0, Percentiles(1, 1, 1), busiest_cpu_s=2 * scaling.QUOTA * shares[name])
+            for each in rounds
+        ]
+        for name, rounds in rates.items()
+    }
+    rows = [Row("plain_set", "Set", runs)]
+    assert [(each.value, each.is_reached) for each in scaling.figures_of(rows)] == [(1.6, False)]
+    assert "| Set | 100 | 1.80 (1.50 to 2.00) | 2.40 (2.00 to 3.00) | 1.60 (1.50 to 2.00) | 80 |" in scaling.gains(rows)
+
+
+class ClusterOf:
+    """The parts of a contestant from which its cases are made."""
+
+    def __init__(self, name: str, nodes: int) -> None:
+        self.name, self.servers = name, SimpleNamespace(servers=range(nodes))
+
+
+def test_the_control_has_the_callers_of_the_largest_cluster() -> None:
+    """It runs in the turn of the smallest cluster, and under that cluster's quotas."""
+    clusters = {ClusterOf(name, nodes): [name] for name, nodes in scaling.SIZES.items()}
+    cases = scaling.limited_cases(scaling.ROWS["get"], clusters, STORED, Report("scaling", "", {}))
+    assert [(turn_of(each.system), *each.cgroups, each.case.task.callers) for each in cases] == [
+        ("3 nodes", "3 nodes", 192),
+        ("3 nodes", "3 nodes", 576),
+        ("6 nodes", "6 nodes", 384),
+        ("9 nodes", "9 nodes", 576),
+    ]
+
+
+def test_projected_capacity_is_that_of_the_busiest_node() -> None:
+    """Neither the rate nor the CPU time of the other nodes counts, and the header calls it a projection."""
+    busiest_s = dict(zip(scaling.PARTITIONS, ((0.9, 0.9, 1.8), (1.8, 1.2, 2.0)), strict=True))
     runs = {
         name: [Run(900, 2.0, 2.0, Percentiles(1, 1, 1), busiest_cpu_s=each) for each in rounds]
         for name, rounds in busiest_s.items()
     }
-    rows = [Row("plain_set", "Set", runs)]
-    assert [(each.value, each.is_reached) for each in scaling.figures_of(rows)] == [(3, True)]
-    assert "| Set | 1,000 | 1.80 | 3.00 | 2.00 | 4.00 |" in scaling.capacities(rows)
+    header, _, line = scaling.capacities([Row("set", "Set", runs)]).splitlines()
+    assert header.startswith("| Projected capacity |")
+    assert line == "| Set | 1,000 | 0.75 | 0.50 | 0.90 |"
+
+
+def test_the_cost_of_ids_is_cpu_time_under_load_and_latency_alone() -> None:
+    runs = {
+        OURS: [Run(100, 1.0, 1.0, Percentiles(2, 9, 9))],
+        variant_of(OURS, request_ids.WITH_IDS): [Run(50, 1.0, 0.55, Percentiles(3, 9, 9))],
+    }
+    rows = [Row("set_1", "Latency", runs), Row("set", "CPU", runs)]
+    lines = request_ids.summary(rows, ["rocksdb"]).splitlines()
+    assert lines[2:] == ["| Latency | 1.50 (1.50 to 1.50) |", "| CPU | 1.10 (1.10 to 1.10) |"]
+    assert [each.is_reached for each in request_ids.figures_of(rows, ["rocksdb"])] == [False, True]
+
+
+def test_ghz_expands_the_template_of_ids(tmp_path: Path) -> None:
+    """Templates are on only for a caller with IDs, which keeps its token."""
+    caller = ghz.Caller("node:1", Path("kv.proto"), "Set", [b""], in_flight=1, token="secret")
+    assert "--disable-template-data" in ghz.prepare(caller, 1.0, tmp_path / "without")
+    assert "--disable-template-data" not in ghz.prepare(replace(caller, sends_ids=True), 1.0, tmp_path / "with")
+    sent = [json.loads((tmp_path / each / "metadata").read_text()) for each in ("without", "with")]
+    assert [list(each) for each in sent] == [["authorization"], ["authorization", "ringhold-request-id"]]
 
 
 def test_the_gateway_tables_compare_with_etcd_and_the_baseline() -> None:
