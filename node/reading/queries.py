@@ -187,13 +187,24 @@ def query_in_slices(
     assert spec.limits.matches_max > 0, "a query for nothing"
     assert spec.test.filter is None, "the filter would be ignored"
     assert not spec.source.is_merged, "only a query with a filter merges ranges"
-    if (
-        len(groups) == 1
-        and spec.result.with_records
-        and not spec.source.index
-        and not _has_expired_rows(groups[0], times)
-    ):
-        return (yield from _first_records(view, groups[0], spec, times))
+    if _is_plain_scan_of_one_group(groups, spec, times):
+        found = yield from _first_records(view, groups[0], spec, times)
+    else:
+        found = yield from _first_matches(view, groups, spec, times)
+    if spec.result.fields and spec.result.with_records:
+        return found._replace(matches=(yield from projected(found.matches, spec.result.fields)))
+    return found
+
+
+def _is_plain_scan_of_one_group(groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> bool:
+    """Whether the page consists of adjacent rows, all of which match, so that it needs no merge and no test."""
+    if len(groups) != 1 or spec.source.index or spec.source.ranges or not spec.result.with_records:
+        return False
+    return not _tests_pairs(spec) and not _has_expired_rows(groups[0], times)
+
+
+def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
+    """Merge the first pairs of the groups, and then read their whole records if the query wants them."""
     found = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
         view, groups, spec, times, PageEffort()
     )
@@ -221,8 +232,6 @@ def query_in_slices(
         if size > spec.limits.bytes_max:
             matches = truncate_to_bytes(matches, spec.limits.bytes_max)
             break
-    if spec.result.fields and spec.result.with_records:
-        matches = yield from projected(matches, spec.result.fields)
     has_more = len(matches) < len(found.pairs)
     return NodeMatches(matches, has_more, found.examined, b"" if has_more else found.read_until)
 
@@ -452,10 +461,8 @@ def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each q
             for group, key in last_keys.items()
             if len(found) <= spec.limits.matches_max or _precedes(key[skip:], found[-1][0], spec)
         }
-        if left and (
-            effort.is_enough()
-            or ((prefixes or spec.test.where or spec.test.hash_tag) and examined >= spec.limits.examined_max)
-        ):
+        has_examined_enough = examined >= spec.limits.examined_max and _tests_pairs(spec)
+        if left and (effort.is_enough() or has_examined_enough):  # end the page early
             until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
             return FoundPairs([each for each in found if not _precedes(until, each[0], spec)], examined, until)
         if spec.test.where or effort.expired or hidden:
@@ -479,7 +486,7 @@ def _first_pairs_of_ranges(
             return FoundPairs(found[: spec.limits.matches_max + 1], len(found))
         spec = spec.with_source(ranges=sorted(unread))
     examined = len(found)
-    skips_pairs = spec.test.where or spec.test.key_prefixes or spec.test.hash_tag
+    skips_pairs = _tests_pairs(spec)
     parts = spec.parts()
     for part, following in zip_longest(parts, parts[1:]):
         limited = part.with_limits(
@@ -502,8 +509,13 @@ def _first_pairs_of_ranges(
     return FoundPairs(found, examined)
 
 
+def _tests_pairs(spec: QuerySpec) -> bool:
+    """Whether the query may skip pairs in its ranges, because of their keys or their records' other entries."""
+    return bool(spec.test.where or spec.test.key_prefixes or spec.test.hash_tag)
+
+
 def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
-    if spec.test.where or spec.test.key_prefixes or spec.test.hash_tag:
+    if _tests_pairs(spec):
         return False
     return not times or not any(each.has_expired_rows for each in times.values())
 
