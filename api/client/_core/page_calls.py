@@ -34,7 +34,6 @@ from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .calls import (
-    ATTEMPT_S_MIN,
     UNANSWERED,
     AllEnded,
     AttemptFailed,
@@ -165,11 +164,9 @@ class PageCall(ReadCall[Result]):
         needs_gateway = self._query.count_only and _may_scan_values(self._query)
         is_wanted = is_made and now >= offer.paused_until and not needs_gateway
         leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
-        if not 1 < len(leaders) <= LEADERS_MAX or self._timeout_s < ATTEMPT_S_MIN:
-            return super().start(now)
-        self._deadline = now + self._timeout_s
-        self._leaders = leaders
-        return self._ask_leaders(now)
+        if 1 < len(leaders) <= LEADERS_MAX:
+            self._leaders = leaders
+        return super().start(now)  # on either route, it adapts the request to earlier nodes before `_attempt`
 
     def _ask_leaders(self, now: float) -> Effect[Result]:
         request: Any = copy_message(self._query)

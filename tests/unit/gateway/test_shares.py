@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 from dataclasses import replace
 
 import pytest
@@ -9,6 +10,8 @@ from support.client_core import set_request
 from support.small_cluster import PARTITIONS, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
+from ringhold.api._internal.filters.parsing import filter_text, parse_filter
+from ringhold.api._internal.wire.filtered import set_filter
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
@@ -253,6 +256,19 @@ async def test_no_shares_are_asked_for_at_level_1_or_from_too_many_leaders(monke
         assert (await client.first_page(), client.shares) == (client.expected, [0])
         monkeypatch.undo()
         assert (await client.first_page(), client.shares) == (client.expected, [0])
+
+
+@virtual_time
+async def test_the_leaders_get_a_pattern_as_an_earlier_gateway_would():
+    """Below the level of Python's patterns, the client warns and removes their marker."""
+    async with small_cluster() as cluster:
+        client = await filled_client(cluster)
+        request = scan_request("key:", None, None)
+        set_filter(request, parse_filter(filter_text({"name": re.compile(r"\w")})).text)
+        assert "(?#" in request.filter
+        with pytest.warns(UserWarning, match="read as PCRE"):
+            effect = client.core.page(Pages(query=request, page_size=20), None).start(cluster.clock.now())
+        assert ["(?#" in send.request.filter for send in effect.sends] == [False] * 3
 
 
 @pytest.mark.long
