@@ -38,7 +38,7 @@ from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl, Handler
 from .access.caller import Caller
 from .access.reserved_names import ReservedNames
-from .admission.admission import Admission
+from .admission.admission import Admission, LaneChange
 from .admission.fair_share import FairShare, overloaded
 from .admission.field_count import check_field_count
 from .admission.unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
@@ -186,7 +186,7 @@ class Dispatcher:
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         method_counters = counters.methods[method.name]
         began_at = now = self._clock.now()
-        deadline, message, request_id, reason = 0.0, None, b"", "CANCELLED"
+        deadline, message, response, request_id, reason = 0.0, None, None, b"", "CANCELLED"
         counters.in_flight += 1
         try:
             deadline = now + self._time_allowed_s(timeout_s)
@@ -225,6 +225,20 @@ class Dispatcher:
                     handler = partial(handler, request_id=request_id)
             if method.kind == "change":
                 response = await self._access.run_change(method, message, caller, deadline, handler)
+            elif method.later_lane is not None:
+                change = LaneChange(
+                    lane=lane,
+                    started_at=now,
+                    target=self.admission.lanes[method.later_lane],
+                    size=size,
+                    caller=caller,
+                    deadline=deadline,
+                    clock=self._clock,
+                )
+                try:
+                    response = await handler(message, deadline, user, change.move)
+                finally:
+                    lane, now = change.lane, change.started_at
             elif user is None or not method.takes_user:
                 response = await handler(message, deadline)
             elif method.operation_checks is None and not (user.reserved_names and method.mutates):
@@ -232,9 +246,8 @@ class Dispatcher:
             else:
                 response = await self._run_checked(method, message, caller, deadline, handler)
 
-            if isinstance(request, bytes):
-                response = response.SerializeToString()
-            if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
+            sent = response.SerializeToString() if isinstance(request, bytes) else response
+            if unread.bytes and size_of(sent) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
             method_counters.succeeded += 1
             reason = OK
@@ -253,8 +266,9 @@ class Dispatcher:
                 lane.finish(size, now)
             if took_s >= self._observed_from_s:
                 queue_s = took_s if method.lane is not None and lane is None else now - began_at
-                self._observer.end(EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s))
-        return response
+                ended = EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s)
+                self._observer.end(ended)
+        return sent
 
     def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
         """The handler, adapted for an earlier client. Those use only gRPC or direct connections, which pass bytes."""

@@ -103,6 +103,8 @@ class Method(AccessPolicy):
     """The field of an `Operation` that has this request in a batch or a transaction, with the same permission."""
     lane: Literal["writes", "batches", "queries"] | None = None
     """The admission queue. None never waits: a Get costs little more than its refusal, and operators must get in."""
+    later_lane: Literal["large_lookups"] | None = None
+    """The queue for a request that turns out to be large. After the user, the handler gets `LaneChange.move`."""
     is_for_operators: bool = False
     """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
@@ -304,7 +306,7 @@ METHODS: Final = {method.name: method for method in (
                         check=WRITES),
     Method(f"{SIMPLE}/GetByIndex", engine_pb2.GetByIndexRequest, lambda node: SimpleService(node.gateway).get_by_index,
            check=lambda user, request: rights.require(user, Right.QUERY, request.index.encode()),
-           takes_user=True, lane="queries"),
+           takes_user=True, lane="queries", later_lane="large_lookups"),
 )}
 # fmt: on
 

@@ -3,6 +3,10 @@
 A node that starts every request makes all of them slow, until none meets its deadline. So each kind of request has a
 lane, which runs only as many as the node completes quickly. The others wait unparsed, or are refused at once if they
 would wait for too long.
+
+A request is priced by its own size, because its work is unknown. That suffices where a page bounds the work. A lookup
+that returns all its matches at once has no such bound, so it moves to the lane of large lookups when it turns out to
+have many (`LaneChange`). A few of those run at a time and finish, and small lookups do not wait behind the rest.
 """
 
 import asyncio
@@ -10,12 +14,15 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
-from math import sqrt
+from math import inf, sqrt
 from typing import Final
+
+from msgspec import Struct
 
 from ....api.errors import Overloaded, Reason
 from ....api.limits import KIB
 from ...runtime.clock import Clock
+from ..access.caller import Caller
 from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
 
 BYTES_PER_COST = 256
@@ -36,6 +43,10 @@ TINY_WRITES_WAITING = 512
 """This many writes of up to TINY_BYTES_MAX may wait however slow the machine is. If that many callers were refused
 at random, some would be unlucky until their deadlines."""
 
+LARGE_LOOKUPS_WAITING = 128
+"""This many large lookups may wait however long the queue takes. Callers that repeat a refused lookup at once would
+otherwise use up the time that the running ones need."""
+
 BURST_QUERIES = 128
 BURST_WAIT_S_MAX = 3.0
 """While the lane of queries has refused nothing, this many may be in it and expect to wait for this long. A fixed
@@ -54,7 +65,7 @@ LARGE_SHARE_MAX = 0.75
 CALM_INTERVALS = 10
 """After this many intervals without need for a limit, a lane stops measuring."""
 
-LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16)}
+LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16), "large_lookups": (1, 1)}
 """The lowest and the initial limit of each lane, as costs."""
 
 
@@ -82,6 +93,7 @@ class WaitingRequest:
 
     caller: str
     size: int
+    timeout_s: float
     expires_at: float
     turn_has_come: "asyncio.Future[None]"
 
@@ -127,6 +139,8 @@ class Lane:
         self._arrivals = count()
         self._is_measuring = False
         self._was_full = False
+        self._longest_timeout_s = 0.0
+        """Among the requests that could not start at once in this interval."""
         self._calm_intervals = 0
         self._tolerates_burst = name == "queries"
 
@@ -141,10 +155,11 @@ class Lane:
     async def wait(self, size: int, caller: str, timeout_s: float, refusals: int = 0) -> None:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
+        self._longest_timeout_s = max(self._longest_timeout_s, timeout_s)
         queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
         self._check_wait(size, queue, self._wait_s_max(timeout_s, refusals))
         future = asyncio.get_running_loop().create_future()
-        request = WaitingRequest(caller, size, now + WAITED_SHARE_MAX * timeout_s, future)
+        request = WaitingRequest(caller, size, timeout_s, now + WAITED_SHARE_MAX * timeout_s, future)
         self._add(request, queue)
         try:
             await future
@@ -184,6 +199,8 @@ class Lane:
         """Raises Overloaded if a request may not wait."""
         if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
             raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
+        if self.name == "large_lookups" and len(self.waiting) < LARGE_LOOKUPS_WAITING:
+            return
         if size > TINY_BYTES_MAX or not self._has_room_for_tiny():
             self._check_delay(1 + size // BYTES_PER_COST, queue, wait_s_max)
 
@@ -248,7 +265,11 @@ class Lane:
 
     def _end_interval(self, began_at: float, idle_before_s: float) -> None:
         now = self._clock.now()
-        self.concurrency.end_interval(now - began_at, self._idle_s() - idle_before_s, was_full=self._was_full)
+        idle_s = self._idle_s() - idle_before_s
+        self.concurrency.end_interval(
+            now - began_at, idle_s, was_full=self._was_full, timeout_s=self._timeout_to_meet_s()
+        )
+        self._longest_timeout_s = 0.0
         for request in [each for each in self.waiting if each.expires_at <= now and not each.turn_has_come.done()]:
             self._expire(request)
         self._start_next()
@@ -262,6 +283,15 @@ class Lane:
             self.concurrency = ConcurrencyLimit(*LIMITS_BY_LANE[self.name])
             self._tolerates_burst = self.name == "queries"
 
+    def _timeout_to_meet_s(self) -> float:
+        """The timeout of the most patient caller that waits, so that an impatient one does not throttle the others.
+
+        Writes have none: they share commits, so running fewer of them would complete fewer.
+        """
+        if self.name in ("writes", "batches"):
+            return inf
+        return max([self._longest_timeout_s, *(each.timeout_s for each in self.waiting)]) or inf
+
     def _refusal(self, cause: str, reason: str, retry_after_s: float) -> Overloaded:
         self.refused[cause] += 1
         self._tolerates_burst = False
@@ -269,6 +299,29 @@ class Lane:
         return Overloaded(
             Reason.OVERLOADED, f"this node is overloaded: {reason}", {"retry_after_ms": str(retry_after_ms)}
         )
+
+
+class LaneChange(Struct, kw_only=True):
+    """Lets a running request continue in another lane. Afterwards it must `finish` in `lane`, unless that is None."""
+
+    lane: Lane | None
+    started_at: float
+    target: Lane
+    size: int
+    caller: Caller
+    deadline: float
+    clock: Clock
+
+    async def move(self) -> None:
+        """Give up the place in the present lane, and return when the request runs in the target. Raises Overloaded."""
+        assert self.lane is not None, "only a running request moves"
+        self.lane.finish(self.size, self.started_at)
+        self.lane = None
+        if not self.target.try_start(self.size):
+            left_s = self.deadline - self.clock.now()
+            await self.target.wait(self.size, self.caller.name, left_s, self.caller.refusals)
+        self.lane = self.target
+        self.started_at = self.clock.now()
 
 
 class Admission:

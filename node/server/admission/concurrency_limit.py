@@ -14,6 +14,9 @@ DELAY_TARGET_S = 0.3
 """The weighted latency that the limit aims at. Higher: more requests share a group commit, but iterations of the
 event loop take longer, and with them refusals and heartbeats."""
 
+TIMEOUT_SHARE = 0.25
+"""The target is at most this share of the callers' timeout, half of which a request may spend in the queue."""
+
 LATENCY_S_MAX = 1.0
 """A longer latency counts as this. Else the requests for a partition without a quorum would throttle all others."""
 
@@ -62,8 +65,10 @@ class ConcurrencyLimit:
             return 0.0
         return cost * self._saturated_s / self._saturated_cost
 
-    def end_interval(self, seconds: float, idle_s: float, *, was_full: bool) -> None:
+    def end_interval(self, seconds: float, idle_s: float, *, was_full: bool, timeout_s: float = inf) -> None:
         """Adjust the limit. `idle_s`: the event loop had nothing to do. `was_full`: a request could not start at once.
+
+        If `timeout_s` is too short for the usual target, the delay counts as that much longer.
 
         If no request has finished, their latency is at least the time since the last one did. That stops the growth on
         a busy node, but proves no overload: all of them may wait for an election.
@@ -73,7 +78,8 @@ class ConcurrencyLimit:
         self._stalled_s = 0.0 if cost else min(self._stalled_s + seconds, LATENCY_S_MAX)
         busy_share = max(0.0, 1 - idle_s / seconds) if seconds else 0.0
         self._latency_s = cost_seconds / cost if cost else max(self._latency_s, self._stalled_s)
-        delay_s = busy_share * self._latency_s
+        urgency = max(1.0, DELAY_TARGET_S / (TIMEOUT_SHARE * timeout_s))
+        delay_s = busy_share * self._latency_s * urgency
         factor = (DELAY_TARGET_S / delay_s) ** GAIN if delay_s else inf
         if factor > 1 and was_full:
             self.limit *= min(GROWTH_MAX, factor)

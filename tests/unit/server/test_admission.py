@@ -49,6 +49,24 @@ async def test_a_few_expensive_queries_are_still_refused_at_once() -> None:
     assert max(each.seconds for each in requests if each.started_at > 3) < 1.5
 
 
+@virtual_time
+async def test_queries_with_a_short_timeout_finish_under_overload() -> None:
+    """The timeout allows for ten queries in a row, but is shorter than the usual latency and wait together."""
+    node = BusyNode(capacity=30, lane="queries")
+    requests = await open_loop(partial(node.serve, timeout_s=1 / 3), 90, 4)
+    assert goodput(requests, 2, 4) >= 0.9 * 30
+
+
+@virtual_time
+async def test_an_impatient_caller_does_not_lower_the_limit_for_patient_ones() -> None:
+    node = BusyNode(capacity=100, lane="queries")
+    impatient = open_loop(partial(node.serve, caller="b", timeout_s=0.05), 20, 2)
+    load = asyncio.gather(open_loop(node.serve, 150, 2), impatient)
+    await pass_time(2)
+    assert node.lane.concurrency.limit > 20
+    await load
+
+
 @pytest.mark.parametrize(("lane", "capacity"), [("writes", 600), ("queries", 200)])
 @virtual_time
 async def test_an_election_is_no_overload(lane: str, capacity: int) -> None:
