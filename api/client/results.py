@@ -621,7 +621,8 @@ class RequestStages:
 class SlowRequest:
     """A slow request that finished `age_s` seconds ago at the gateway `node`.
 
-    `key` is empty if the request has no key or `is_key_hidden` is true.
+    `key` is empty if the request has no key or `is_key_hidden` is true. A lookup by index has the `index`, and unless
+    it failed, the number of `matches` in its response.
     """
 
     node: str
@@ -634,6 +635,8 @@ class SlowRequest:
     duration_s: float
     stages: RequestStages
     leader: str
+    index: str = ""
+    matches: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -98,13 +98,15 @@ class ActivityLog:
         self._slow_count += 1
         if (skipped := self._log_limit.admit(slow.method, now)) is not None:
             stages = slow.stages
-            # Without the key, which may be a secret: a session id, for example.
+            # Without the key or the index value, which may be a secret: a session id, for example.
             self._log(
                 "slow_request",
                 method=slow.method,
                 caller=slow.caller,
                 reason=slow.reason,
                 leader=slow.leader,
+                index=slow.index,
+                matches=slow.matches if slow.HasField("matches") else None,
                 duration_s=round(slow.duration_s, 4),
                 queue_s=round(stages.queue_s, 4),
                 forward_s=round(stages.forward_s, 4),

@@ -266,7 +266,7 @@ class Dispatcher:
                 lane.finish(size, now)
             if took_s >= self._observed_from_s:
                 queue_s = took_s if method.lane is not None and lane is None else now - began_at
-                ended = EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s)
+                ended = EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s, response)
                 self._observer.end(ended)
         return sent
 

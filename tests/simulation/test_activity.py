@@ -10,12 +10,14 @@ from simulation.world.scripted import KEYS, ScriptedCluster, run_script
 from support.call_server import dispatcher_of, plain_caller
 from support.virtual_time import pass_time
 
-from ringhold.api.errors import KeyNotFound
+from ringhold import ClusterActivity
+from ringhold.api.client._core.wire import result_of
+from ringhold.api.errors import InvalidRequest, KeyNotFound
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, SlowRequest
 from ringhold.node.admin.activity import LIMIT_MAX
 from ringhold.node.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
-from ringhold.node.server.methods import BACKUPS, KV, METHODS
+from ringhold.node.server.methods import BACKUPS, KV, METHODS, SIMPLE
 from ringhold.node.server.metrics.activity_totals import activity_totals
 from ringhold.node.server.metrics.observer import EndedRequest, RequestObserver
 from ringhold.ring.access import Permissions, Right
@@ -24,6 +26,7 @@ pytestmark = pytest.mark.long
 
 SLOW_S = 0.1
 GET, SET, BATCH = (METHODS[f"{KV}/{name}"] for name in ("Get", "Set", "Batch"))
+LOOKUP, SIMPLE_LOOKUP = (METHODS[f"{service}/GetByIndex"] for service in (KV, SIMPLE))
 
 
 class Front:
@@ -32,7 +35,8 @@ class Front:
     def __init__(self, machine: Machine) -> None:
         self.machine, node = machine, machine.node
         node.settings = replace(node.settings, slow_request_s=SLOW_S)
-        handlers = {method: method.handler(SimpleNamespace(gateway=node.gateway)) for method in (GET, SET, BATCH)}
+        backends = SimpleNamespace(gateway=node.gateway, secrets=None)
+        handlers = {method: method.handler(backends) for method in (GET, SET, BATCH, LOOKUP, SIMPLE_LOOKUP)}
         self.dispatcher = dispatcher_of(handlers, clock=machine.clock)
         self.dispatcher.report_to(RequestObserver(node))
         self.log = node.administration.activity_log
@@ -148,6 +152,41 @@ def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
         assert not (await fronts[0].activity()).hot_keys
 
     assert not run_script(script).violations
+
+
+def test_a_slow_lookup_names_its_index_and_its_matches_but_not_its_value() -> None:
+    """In each form of a response. A lookup that has failed has no number, which differs from one without matches."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        front, logged = Front(cluster.leader_first()[0]), []
+        front.log._log = lambda _event, **fields: logged.append(fields)
+        observer = RequestObserver(front.machine.node)
+        observer.ended_from_s = observer._slow_s = 0.0  # every request is slow
+        front.dispatcher.report_to(observer)
+        for key in KEYS[:2]:
+            await front.call(SET, kv_pb2.SetRequest(key=key, indexes=[{"name": "by_state", "value": b"secret"}]))
+        lookup = {"index": "by_state", "equals": b"secret"}
+        await front.call(
+            SIMPLE_LOOKUP, SIMPLE_LOOKUP.request_type(index="by_state", value=b"secret").SerializeToString()
+        )
+        for options in ({}, {"stored_format": 1}, {"count_only": True}, {"equals": b"none"}):
+            await front.call(LOOKUP, kv_pb2.GetByIndexRequest(**lookup | options))
+        await front.call(LOOKUP, kv_pb2.GetByIndexRequest(index="by_state", select={}, count_by_value=True))
+        with pytest.raises(InvalidRequest):
+            await front.call(LOOKUP, kv_pb2.GetByIndexRequest(index="x" * 1_000, equals=b"secret"))
+
+        activity = await front.activity()
+        found = [(each.index, each.matches) for each in result_of(ClusterActivity, activity).slow_requests[::-1]]
+        assert found == [("", None)] * 2 + [("by_state", 2)] * 4 + [("by_state", 0), ("by_state", 2), ("x" * 256, None)]
+        assert ("GetByIndex", "by_state", 2) in [(each["method"], each["index"], each["matches"]) for each in logged]
+        assert "secret" not in f"{logged} {activity}"
+        for key in KEYS[:2]:
+            await front.run(
+                front.machine.node.gateway.mutate(kv_pb2.DeleteRequest(key=key), front.machine.clock.now() + 9)
+            )
+
+    (violation,) = run_script(script).violations  # the checkers count only the writes of their own clients
+    assert "0 mutations were acknowledged" in violation
 
 
 def test_the_throttled_reads_of_a_backup_are_not_slow_requests() -> None:

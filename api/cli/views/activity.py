@@ -116,13 +116,21 @@ def slow_row(slow: "SlowRequest") -> Sequence[str]:
     longest = [f"{name.removesuffix('_s')} {ms_text(took)}" for name, took in stages if took >= slow.duration_s / 10]
     return (
         slow.method if slow.reason == "OK" else f"{slow.method} {slow.reason}",
-        "(hidden)" if slow.is_key_hidden else printable(slow.key),
+        subject_of(slow),
         slow.caller,
         slow.node if slow.leader in ("", slow.node) else f"{slow.node} → {slow.leader}",
         ", ".join(longest),
         ms_text(slow.duration_s),
         f"{slow.age_s:,.0f} s",
     )
+
+
+def subject_of(slow: "SlowRequest") -> str:
+    """The key of a request, or the index of a lookup with its number of matches."""
+    if not slow.index:
+        return "(hidden)" if slow.is_key_hidden else printable(slow.key)
+    index = printable(slow.index.encode())
+    return f"index {index}" if slow.matches is None else f"index {index}, {slow.matches:,} found"
 
 
 def plain_rows(rates: Sequence[NodeRates], activity: "ClusterActivity") -> Iterator[Iterable[object]]:

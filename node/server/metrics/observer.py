@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any, NamedTuple
 
+from ....api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.proto.ringhold.v1.cluster_pb2 import RequestStages, SlowRequest
 from ...node import RunningNode
@@ -13,6 +14,10 @@ from ..access.caller import Caller
 from ..methods import BACKUPS, TURNS, USAGE, Method
 
 KEY_BYTES_MAX = 256
+INDEX_CHARACTERS_MAX = 256
+"""A request that was refused as invalid may have an index name of any length."""
+
+LOOKUPS = (engine_pb2.GetByIndexRequest, kv_pb2.GetByIndexRequest)
 
 SAMPLES_PER_S = 100
 GAP_MAX = 256
@@ -33,7 +38,10 @@ SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn", f"{U
 
 
 class EndedRequest(NamedTuple):
-    """A finished request. `message` is None if it was refused before parsing. `reason` is "OK" for success."""
+    """A finished request. `message` is None if it was refused before parsing. `reason` is "OK" for success.
+
+    `response` is the handler's message, or None if the handler has not returned.
+    """
 
     method: Method
     message: Any
@@ -43,6 +51,7 @@ class EndedRequest(NamedTuple):
     began_at: float
     queue_s: float
     duration_s: float
+    response: Any = None
 
 
 class RequestObserver:
@@ -121,6 +130,10 @@ class RequestObserver:
                 stages=stages,
                 leader=leader,
             )
+            if isinstance(ended.message, LOOKUPS):
+                slow.index = ended.message.index[:INDEX_CHARACTERS_MAX]
+                if ended.response is not None:
+                    slow.matches = count_matches(ended.response)
             self._log.add_slow(slow, ended.began_at + ended.duration_s)
 
 
@@ -135,6 +148,15 @@ def first_key(message: Any) -> bytes:
     if (operations := operations_in(message)) and (kind := operations[0].WhichOneof("kind")):
         message = getattr(operations[0], kind)
     return bytes(getattr(message, "key", b"")[:KEY_BYTES_MAX])
+
+
+def count_matches(response: engine_pb2.GetByIndexResponse | kv_pb2.GetByIndexResponse) -> int:
+    """The number of matches that a response lists or counts. It has them in only one of its forms."""
+    if isinstance(response, engine_pb2.GetByIndexResponse):
+        return len(response.keys)
+    listed = len(response.matches) + len(response.stored.pairs) + len(response.walked.keys)
+    counted = response.count or sum(response.share.counts) or sum(each.count for each in response.value_counts)
+    return listed or counted
 
 
 def shown_name(caller: Caller) -> str:

@@ -640,7 +640,7 @@ class RequestStages(_message.Message):
     def __init__(self, queue_s: _Optional[float] = ..., forward_s: _Optional[float] = ..., append_s: _Optional[float] = ..., sync_s: _Optional[float] = ..., apply_s: _Optional[float] = ..., other_s: _Optional[float] = ...) -> None: ...
 
 class SlowRequest(_message.Message):
-    __slots__ = ("node", "age_s", "method", "caller", "key", "is_key_hidden", "reason", "duration_s", "stages", "leader")
+    __slots__ = ("node", "age_s", "method", "caller", "key", "is_key_hidden", "reason", "duration_s", "stages", "leader", "index", "matches")
     NODE_FIELD_NUMBER: _ClassVar[int]
     AGE_S_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
@@ -651,6 +651,8 @@ class SlowRequest(_message.Message):
     DURATION_S_FIELD_NUMBER: _ClassVar[int]
     STAGES_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    MATCHES_FIELD_NUMBER: _ClassVar[int]
     node: str
     age_s: float
     method: str
@@ -661,7 +663,9 @@ class SlowRequest(_message.Message):
     duration_s: float
     stages: RequestStages
     leader: str
-    def __init__(self, node: _Optional[str] = ..., age_s: _Optional[float] = ..., method: _Optional[str] = ..., caller: _Optional[str] = ..., key: _Optional[bytes] = ..., is_key_hidden: bool = ..., reason: _Optional[str] = ..., duration_s: _Optional[float] = ..., stages: _Optional[_Union[RequestStages, _Mapping]] = ..., leader: _Optional[str] = ...) -> None: ...
+    index: str
+    matches: int
+    def __init__(self, node: _Optional[str] = ..., age_s: _Optional[float] = ..., method: _Optional[str] = ..., caller: _Optional[str] = ..., key: _Optional[bytes] = ..., is_key_hidden: bool = ..., reason: _Optional[str] = ..., duration_s: _Optional[float] = ..., stages: _Optional[_Union[RequestStages, _Mapping]] = ..., leader: _Optional[str] = ..., index: _Optional[str] = ..., matches: _Optional[int] = ...) -> None: ...
 
 class HotKey(_message.Message):
     __slots__ = ("key", "reads_per_s", "writes_per_s")
